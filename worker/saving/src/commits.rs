@@ -373,6 +373,7 @@ impl Rank {
             Err(failure) => {
                 let owner = commit.submission.owner;
                 commits.current = None;
+                commits.store_trouble = None;
                 self.conclude(owner, Err(failure), turn);
             }
         }

@@ -92,7 +92,8 @@ impl Rank {
     /// An outage of the store has no limit, as for outputs. Neither has one of the coordinators, because only they can
     /// start the next attempt. No attempt follows a cancelled one.
     fn is_patience_suspended(&self, turn: &mut Turn) -> bool {
-        let lacks_store = self.commits.is_retrying() || self.results.is_retrying() || self.limits.is_probing;
+        let lacks_store =
+            self.commits.is_retrying() || self.do_results_lack_store() || self.limits.is_probing;
         let asked_ms = self.commits.asked_ms().into_iter().chain(self.results.asked_ms()).min();
         let is_uploading = self.commits.is_uploading() || self.results.is_uploading();
         lacks_store

@@ -274,9 +274,9 @@ fn own_hint(job: u64, task: &TaskDoc, attempt: &AttemptDoc) -> Option<String> {
     match attempt.kind() {
         (CauseKind::OutputMissing, _) if attempt.resumed_step.is_some() && attempt.number > 1 => {
             Some(format!(
-                "an earlier attempt may have written it outside `checkpoint.dir`, and only that folder comes back \
-             after a resume; `muster show {job}` lists what is left, and `muster cp '{}#{}:' DIR` fetches \
-             the files of that attempt for a day; save the output in that folder",
+                "an earlier attempt may have written it, and its file has not come back with the checkpoint; \
+                 `muster show {job}` lists what is left, and `muster cp '{}#{}:' DIR` fetches the files of that \
+                 attempt for a day",
                 target.id(),
                 attempt.number - 1
             ))

@@ -54,7 +54,7 @@ pub struct Args {
     /// Longest time limit of a task. Replicas of services are exempt.
     #[arg(long, value_name = "TIME")]
     max_time: Option<String>,
-    /// How long the grace of a task may last beyond --max-time. Default: 1h.
+    /// How long the grace of a task may last beyond --max-time, and a save beyond any time limit. Default: 1h.
     #[arg(long, value_name = "TIME")]
     max_grace: Option<String>,
     /// CEL expression over `job`, `tasks` and `groups` that each job has to satisfy, as in `job.gpus <= 64`.

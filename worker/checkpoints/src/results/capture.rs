@@ -64,6 +64,8 @@ struct Memory {
     held: CapturedFiles,
     /// The files whose content the program was ever seen to replace.
     rewritten: HashSet<String>,
+    /// The files of which the last capture has only the beginning.
+    unfinished: HashSet<String>,
     /// The debts of earlier attempts.
     inherited: Debts,
     returned: Option<Arc<ResultsSnapshot>>,
@@ -87,6 +89,7 @@ struct Capture<'a> {
 struct Holding {
     files: CapturedFiles,
     debts: Debts,
+    unfinished: HashSet<String>,
     /// The files that no longer have the bytes of the moment.
     outdated: Vec<String>,
 }
@@ -135,6 +138,7 @@ impl Memory {
                 .collect(),
             held: CapturedFiles::new(),
             rewritten,
+            unfinished: HashSet::new(),
             inherited: Record::Debts.read(&whose.root)?,
             returned: None,
             serials: Vec::new(),
@@ -146,8 +150,9 @@ impl Memory {
     /// How a file differs from the last capture. It needs the rights of the task.
     fn history(&self, moment: &Moment, path: &str, node: &Node) -> History {
         let Some(last) = self.last.get(path) else { return History::New };
+        let unchanged = if self.unfinished.contains(path) { History::Grown } else { History::Same };
         if node.stamp() == Some(&last.version.stamp) {
-            return History::Same;
+            return unchanged;
         }
         let before = last.facts.content;
         // A file that cannot be read now is not known to be rewritten, which would make its debt easier to pay.
@@ -157,7 +162,7 @@ impl Memory {
         } else if node.size() > before.size {
             History::Grown
         } else {
-            History::Same
+            unchanged
         }
     }
 
@@ -321,6 +326,7 @@ impl Capture<'_> {
                     continue;
                 }
             };
+            holding.unfinished.extend(is_beginning.then(|| path.to_owned()));
             let wish = Wish {
                 path,
                 node,
@@ -352,7 +358,7 @@ impl Capture<'_> {
     }
 
     fn finish(&mut self, listing: ResultListing, holding: Holding) -> Captured {
-        let Holding { files, debts: own, .. } = holding;
+        let Holding { files, debts: own, unfinished, .. } = holding;
         let mut debts = self.unpaid(&listing, &files);
         debts.merge(own);
         for path in &listing.unlisted {
@@ -366,6 +372,7 @@ impl Capture<'_> {
         memory.activity.in_place.retain(is_active);
         memory.rewritten.retain(|path| listing.tree.contains_key(path));
         memory.held.clear();
+        memory.unfinished = unfinished;
         memory.last.clone_from(&files);
         memory.copies_all = false;
         let layout = layout_of(listing, debts);

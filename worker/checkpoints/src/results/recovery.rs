@@ -107,7 +107,8 @@ impl Recovery<'_> {
             for (path, file) in &known.files {
                 recovered.lose(path, file);
             }
-            return Ok(recovered);
+            // A program that writes these again also writes the later ones. Without any, nothing shows that.
+            return Ok(if recovered.layout.debts.is_empty() { self.unknown() } else { recovered });
         }
         Ok(self.unknown())
     }

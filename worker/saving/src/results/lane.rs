@@ -153,7 +153,7 @@ impl Results {
         self.uploading.is_some()
     }
 
-    pub fn is_retrying(&self) -> bool {
+    fn is_retrying(&self) -> bool {
         self.retry.is_some()
     }
 
@@ -209,6 +209,11 @@ impl Rank {
         let may_save = self.setup.spec.is_watched() || self.steps.committed_step().is_some();
         !self.exited().is_some_and(|exited| exited.exit.is_success)
             || (may_save && self.results.owed == Some(Coverage::All))
+    }
+
+    /// Whether the results wait for the store to return.
+    pub fn do_results_lack_store(&self) -> bool {
+        self.results.is_retrying() && self.needs_upload() && !self.commits.is_uploading()
     }
 
     /// Whether the results that are not stored yet will be.
@@ -283,6 +288,8 @@ impl Rank {
             Ok(Captured::Changed) => results.waiting = Some(want),
             Ok(Captured::Same) => match results.waiting.as_mut().or(results.uploading.as_mut()) {
                 Some(same) => same.coverage = want.coverage,
+                // The capture that it equals cannot be uploaded, and the next one is wanted.
+                None if results.is_spoiled => {}
                 None => results.settle(want.coverage, false),
             },
             Ok(Captured::Empty) => {

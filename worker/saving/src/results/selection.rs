@@ -95,8 +95,9 @@ pub enum Writer {
 pub enum History {
     /// That did not have it, also if it has left it out.
     New,
+    /// That had all of it.
     Same,
-    /// It has its old bytes, and more.
+    /// It has its old bytes and more, or was not finished then.
     Grown,
     Rewritten,
 }
@@ -159,13 +160,16 @@ pub fn select(files: &[ResultFile], order: &CaptureOrder, forms: FormReader<'_>)
         }
     }
     series.values_mut().for_each(|series| series.closed.sort_unstable());
+    // The kinds that were written last. One of the two is not that of the file.
+    let mut newest: Vec<(i64, &String)> =
+        series.iter().map(|(kind, series)| (series.written_ms, kind)).collect();
+    newest.retain(|(_, kind)| FileClass::of(kind) != FileClass::Log);
+    newest.sort_unstable();
     let treat = |(file, kind): (&ResultFile, &String)| {
         if !is_unsure(file) {
             return Treatment::Store;
         }
-        let others =
-            series.iter().filter(|(other, _)| *other != kind && FileClass::of(other) != FileClass::Log);
-        let other_ms = others.map(|(_, series)| series.written_ms).max().unwrap_or(i64::MIN);
+        let other_ms = newest.iter().rfind(|(_, other)| *other != kind).map_or(i64::MIN, |(ms, _)| *ms);
         let doubt = Doubt { file, series: &series[kind], followed_ms: other_ms.max(order.saved_ms), order };
         doubt.treatment(forms)
     };
@@ -179,7 +183,8 @@ pub fn select(files: &[ResultFile], order: &CaptureOrder, forms: FormReader<'_>)
 /// Whether a file is whole although no process shows that.
 fn is_known_whole(file: &ResultFile, order: &CaptureOrder) -> bool {
     let is_orderly = |end: End| end.manner == Manner::Finished && end.signalled_ms.is_none();
-    file.writer == Writer::Unknown && (file.is_renamed || order.end.is_some_and(is_orderly))
+    file.writer == Writer::Unknown
+        && (file.is_renamed || file.history == History::Same || order.end.is_some_and(is_orderly))
 }
 
 /// What the files of one series have in common: names that differ in their numbers, or else their directory and format.
@@ -250,8 +255,10 @@ impl Doubt<'_> {
                 Treatment::StoreBeginning(is_in_series.then_some(Debt::Continue))
             }
             _ if is_in_series || is_written_whole(&file.path) => Treatment::LeaveOut(Some(Debt::WriteAgain)),
-            // A file that has stayed open through two saves is one that the program keeps adding to.
-            _ if file.history == History::New => Treatment::StoreBeginning(Some(Debt::Continue)),
+            // A file that has grown while it stayed open through two saves is one that the program keeps adding to.
+            _ if matches!(file.history, History::New | History::Rewritten) => {
+                Treatment::StoreBeginning(Some(Debt::Continue))
+            }
             _ => Treatment::StoreBeginning(None),
         }
     }
@@ -284,8 +291,9 @@ impl Doubt<'_> {
             Form::Torn => true,
             _ if self.looks_short() => true,
             _ if self.has_usual_size() => false,
+            _ if self.has_parallel_writers() => own.written_ms > self.order.saved_ms,
             // A program with one writer finishes a file before it begins the next.
-            _ => !self.is_followed() && (newer == 0 || self.has_parallel_writers()),
+            _ => !self.is_followed() && newer == 0,
         }
     }
 
