@@ -368,10 +368,14 @@ impl Evictions {
 
     fn ask(&mut self, now: u64, stop: Stop, deadline: Option<u64>) -> Option<Action> {
         let Stop { token, signal, grace_ms, wait_ms, save_ms } = stop;
+        let before = self.asked.get(&token).copied();
+        // After a withdrawal, a save gets its whole extension, and the wait before the signal keeps its end.
+        let relaxed = before.filter(|before| before.deadline.is_some() && deadline.is_none() && save_ms.is_some());
+        let left_ms = relaxed.map_or(0, |before| before.end.saturating_sub(now.saturating_add(grace_ms)));
+        let wait_ms = wait_ms.map(|ms| ms.max(left_ms));
         let end = now.saturating_add(grace_ms).saturating_add(wait_ms.unwrap_or(0));
         let save_until = save_ms.map(|ms| now.saturating_add(ms));
         let latest = save_until.unwrap_or(end);
-        let before = self.asked.get(&token).copied();
         // Without a deadline, a stop waits for a save only shortly. If it already waits for longer,
         // a notice was withdrawn, which must not interrupt the save.
         let is_limit = deadline.is_some() || wait_ms.is_none();
@@ -380,7 +384,7 @@ impl Evictions {
                 end.saturating_add(SAME_MS) < before.end || latest.saturating_add(SAME_MS) < before.latest;
             (is_limit && is_earlier) || now > before.end.saturating_add(TERM_TO_KILL_MS + RENEW_MS)
         };
-        if !before.is_none_or(again) {
+        if relaxed.is_none() && !before.is_none_or(again) {
             return None;
         }
         self.asked.insert(token, PassedStop { end, latest, deadline });

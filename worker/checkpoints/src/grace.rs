@@ -44,6 +44,13 @@ impl SaveTime {
         self.limit_to(save_until.unwrap_or(now), limit);
     }
 
+    /// A notice or a drain is withdrawn.
+    pub fn lift_deadline(&mut self) {
+        if self.limit == Some(GraceLimit::Deadline) {
+            *self = Self::new(self.begun, self.certain.saturating_sub(self.begun));
+        }
+    }
+
     /// The wait for the save is over.
     pub fn end(&mut self, now: u64) {
         if now.saturating_add(AT_LIMIT_MS) < self.latest {
@@ -207,6 +214,14 @@ mod tests {
         assert_eq!(time, SaveTime::new(0, 10_000));
         time.on_order(20_000, 0, None, false);
         assert_eq!(time.latest, 20_000);
+    }
+
+    #[test]
+    fn withdrawn_deadline_gives_a_save_its_longest_time() {
+        let mut time = SaveTime::new(0, 10_000);
+        time.on_order(0, 10_000, Some(17_000), true);
+        time.lift_deadline();
+        assert_eq!(time, SaveTime::new(0, 10_000));
     }
 
     #[test]

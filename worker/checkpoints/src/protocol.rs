@@ -123,7 +123,7 @@ mod tests {
             (r#"{"token": 7, "commit": {"path": "\ud800", "step": 3}}"#, "escape"),
             (&deep, "invalid type"),
         ] {
-            let answer = Answer::from(&parse(line.as_bytes()).unwrap_err());
+            let answer = Answer::from(parse(line.as_bytes()).unwrap_err());
             let Answer::Failed { error } = answer else { panic!("{line}") };
             assert_eq!(error.code, "BAD_REQUEST");
             assert!(error.message.contains(said), "{line}: {}", error.message);
@@ -136,9 +136,9 @@ mod tests {
         let done = |warnings| serde_json::to_string(&Answer::Done { ok: true, step: 9, warnings }).unwrap();
         assert_eq!(done(vec![]), r#"{"ok":true,"step":9}"#);
         assert_eq!(done(vec!["x".into()]), r#"{"ok":true,"step":9,"warnings":["x"]}"#);
-        let failed = Answer::from(&CommitError::StepBack { step: 3, newest: 5 });
+        let failed = Answer::from(CommitError::StepTaken { step: 3 });
         let text = serde_json::to_string(&failed).unwrap();
-        assert!(text.starts_with(r#"{"error":{"code":"STEP_BACK","message":"#), "{text}");
+        assert!(text.starts_with(r#"{"error":{"code":"STEP_TAKEN","message":"#), "{text}");
         assert_eq!(serde_json::from_str::<Answer>(&text).unwrap(), failed);
     }
 }

@@ -20,6 +20,7 @@ enum Treatment {
 impl Grader {
     pub(crate) fn with_new_files(&self, mut candidate: Candidate) -> Candidate {
         if candidate.doubt.is_some() {
+            candidate.left_out.extend(self.half_results().cloned());
             return candidate;
         }
         for (path, file) in self.files.iter().filter(|(_, file)| is_unfinished_new(file)) {

@@ -89,6 +89,9 @@ impl Grader {
         if self.last_change_of_results_ms().is_some_and(|changed_ms| now_ms - changed_ms < IDLE_MS) {
             return true;
         }
+        if self.slow_first_saves(now_ms).any(|(path, file)| is_usual_save(path) && !file.is_changed_in_place) {
+            return true;
+        }
         let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else { return false };
         let quiet_ms = now_ms - round.last_ms;
         let settle_ms = self.settings.settle_ms;
@@ -113,17 +116,8 @@ impl Grader {
     /// results do not count.
     #[must_use]
     pub fn is_writing_save(&self, now_ms: i64, signalled_ms: i64) -> bool {
-        // A first save that takes long looks like a file that stays open.
-        let is_slow_save = |(path, file): (&String, &FileState)| {
-            file.business == Some(Business::StaysOpen)
-                && file.closing == Closing::Open
-                && file.class == FileClass::Data
-                && now_ms - file.changed_ms < STALLED_MS
-                && (file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path))
-                && !self.habits.is_busy(&file.role)
-                && !self.has_finished_sibling(path, file)
-        };
-        if self.files.iter().any(is_slow_save) {
+        let is_for_signal = |path: &str, file: &FileState| file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path);
+        if self.slow_first_saves(now_ms).any(|(path, file)| is_for_signal(path, file)) {
             return true;
         }
         let is_save =
@@ -137,6 +131,18 @@ impl Grader {
             None => QUIET_MS,
         };
         now_ms - round.last_ms < pause_ms
+    }
+
+    /// The files that may be a first save. One that takes long looks like a file that stays open.
+    fn slow_first_saves(&self, now_ms: i64) -> impl Iterator<Item = (&String, &FileState)> {
+        self.files.iter().filter(move |(path, file)| {
+            file.business == Some(Business::StaysOpen)
+                && file.closing == Closing::Open
+                && file.class == FileClass::Data
+                && now_ms - file.changed_ms < STALLED_MS
+                && !self.habits.is_busy(&file.role)
+                && !self.has_finished_sibling(path, file)
+        })
     }
 
     /// Whether a round has begun that no complete snapshot has.

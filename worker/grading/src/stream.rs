@@ -15,10 +15,59 @@ const MANY: usize = 8;
 
 /// The new files of one kind.
 #[derive(Debug, Default)]
-struct Series {
-    count: usize,
+struct Series<'a> {
+    begun_ms: BTreeSet<(i64, &'a String)>,
     /// The numbers in the names that are not typical of a save.
     numbers: BTreeSet<u64>,
+}
+
+impl Series<'_> {
+    fn surrounds(&self, at_ms: i64) -> bool {
+        let ends = self.begun_ms.first().zip(self.begun_ms.last());
+        ends.is_some_and(|((first_ms, _), (last_ms, _))| *first_ms < at_ms && at_ms <= *last_ms)
+    }
+}
+
+/// A file gets its name after its last write.
+fn is_cut(file: &FileState) -> bool {
+    file.is_unfinished() && !file.is_renamed
+}
+
+/// What the finished files of one role say about another one.
+#[derive(Debug, Default)]
+struct Siblings {
+    sizes: Vec<u64>,
+    /// When each file of the role was begun and last changed.
+    spans_ms: Vec<(i64, i64)>,
+}
+
+/// The sizes of whole files.
+#[derive(Debug, Clone, Copy, Default)]
+struct Usual {
+    least: u64,
+    is_uniform: bool,
+    /// Set if the program writes one file at a time: when it began the last one.
+    last_begun_ms: Option<i64>,
+}
+
+impl Siblings {
+    fn usual(mut self) -> Usual {
+        self.spans_ms.sort_unstable();
+        let is_serial = self.spans_ms.windows(2).all(|pair| pair[0].1 <= pair[1].0);
+        let least = self.sizes.iter().copied().min().unwrap_or(0);
+        Usual {
+            least,
+            is_uniform: self.sizes.len() > 1 && self.sizes.iter().all(|size| *size == least),
+            last_begun_ms: self.spans_ms.last().map(|(begun_ms, _)| *begun_ms).filter(|_| is_serial),
+        }
+    }
+}
+
+impl Usual {
+    /// One of several whole results is the smallest, but not by this much.
+    fn is_far_above(self, size: u64) -> bool {
+        size < self.least && (self.is_uniform || size < self.least / 2)
+    }
 }
 
 impl Grader {
@@ -52,25 +101,34 @@ impl Grader {
         self.unsure_files().map(|(path, _)| path).collect()
     }
 
-    /// Whether the program has only added files since its last save, and some of them are results of one kind.
+    /// Whether some files since the last save are results of one kind, and the others are no save in progress.
     pub(crate) fn has_series(&self) -> bool {
+        if self.settings.scope != Scope::Folder || self.settings.done.is_some() || self.last.lost.is_some() {
+            return false;
+        }
         // A file can seem to be written twice, because its writer has closed it between a listing and the search.
         let is_added = |file: &FileState| {
             let is_quick = file.changed_ms - file.first_ms < self.settings.settle_ms;
             file.was_new && file.named_step.is_none() && file.versions <= 1 + u32::from(is_quick)
         };
-        let may_have_series =
-            self.settings.scope == Scope::Folder && self.settings.done.is_none() && self.last.lost.is_none();
-        if !may_have_series || !self.untaken_files().all(|(_, file)| file.is_temporary || is_added(file)) {
+        let (added, rewritten): (Vec<_>, Vec<_>) =
+            self.untaken_files().filter(|(_, file)| !file.is_temporary).partition(|(_, file)| is_added(file));
+        if rewritten.iter().any(|(_, file)| file.named_step.is_some() || is_cut(file)) {
             return false;
         }
-        let mut kinds: BTreeMap<String, Series> = BTreeMap::new();
-        self.untaken_files().any(|(path, file)| {
-            let Some(kind) = self.kind_of_result(path, file) else { return false };
+        let mut kinds: BTreeMap<String, Series<'_>> = BTreeMap::new();
+        for (path, file) in added {
+            let Some(kind) = self.kind_of_result(path, file) else { continue };
             let series = kinds.entry(kind).or_default();
-            series.count += 1;
+            series.begun_ms.insert((file.begun_ms, path));
             series.numbers.extend(file.number.filter(|_| !is_usual_save(path)));
-            series.count >= MANY || series.numbers.len() > 1
+        }
+        // A program that saves between two results has finished that save when it begins the next result.
+        let saved_ms = rewritten.iter().map(|(_, file)| file.changed_ms).max();
+        if std::env::var_os("T").is_some() && self.end.is_some() { eprintln!("   kinds {:?} rew {:?}", kinds.iter().map(|(k, s)| (k, s.begun_ms.first(), s.begun_ms.last())).collect::<Vec<_>>(), rewritten.iter().map(|(p, f)| (p, f.changed_ms)).collect::<Vec<_>>()); } //TRACE
+        kinds.values().any(|series| {
+            (series.begun_ms.len() >= MANY || series.numbers.len() > 1)
+                && saved_ms.is_none_or(|it| series.surrounds(it))
         })
     }
 
@@ -102,28 +160,55 @@ impl Grader {
             None => file.changed_ms >= self.scanned_before_ms,
             Some(end) => ends_at_signal(file, end),
         };
-        let finished = self.untaken_files().filter(|(_, file)| !file.is_unfinished() && !is_young(file));
-        let least_size = finished.map(|(_, file)| file.size).min();
-        // A table or a database may count a result as done, so that no later attempt would make it again.
-        let ledgers =
-            self.files.values().filter(|it| matches!(it.class, FileClass::Rows | FileClass::Database));
-        let counted_ms = ledgers.map(|file| file.changed_ms).max();
+        let mut roles: BTreeMap<&String, Siblings> = BTreeMap::new();
+        for (_, file) in self.untaken_files() {
+            let siblings = roles.entry(&file.role).or_default();
+            siblings.spans_ms.push((file.begun_ms, file.changed_ms));
+            siblings.sizes.extend((!file.is_unfinished() && !is_young(file)).then_some(file.size));
+        }
+        let usual: BTreeMap<&String, Usual> = roles.into_iter().map(|(role, it)| (role, it.usual())).collect();
+        // Files without numbers have no common role.
+        let least_size = usual.values().map(|usual| usual.least).filter(|least| *least > 0).min();
+        // A table, a database or a save may count a result as done, so that no later attempt would make it again.
+        let is_ledger = |(path, file): &(&String, &FileState)| {
+            let is_save =
+                !file.role.contains('#') && (!file.was_new || file.versions > 1 || is_usual_save(path));
+            matches!(file.class, FileClass::Rows | FileClass::Database)
+                || (is_save && !file.is_busy() && !is_cut(file))
+        };
+        let counted_ms = self.files.iter().filter(is_ledger).map(|(_, file)| file.changed_ms).max();
         self.untaken_files().filter(move |(_, file)| {
             let is_short = Some(file.size) < least_size;
-            let is_counted = Some(file.changed_ms) <= counted_ms && !is_short;
+            let usual = usual[&file.role];
+            let may_be_whole = !usual.is_far_above(file.size) && (file.role.contains('#') || !is_short);
+            let is_counted = Some(file.changed_ms) <= counted_ms && may_be_whole;
+            let is_passed = usual.last_begun_ms.is_some_and(|ms| file.begun_ms < ms) && may_be_whole;
             let is_unsure = match file.closing {
                 Closing::Open => true,
                 _ if file.form == Some(Form::Whole) => false,
-                Closing::Interrupted | Closing::Abandoned | Closing::Unobserved => true,
-                Closing::Unseen => !is_counted,
-                Closing::Closed if self.end.is_some() => is_young(file) && is_short,
+                Closing::Interrupted | Closing::Unobserved => true,
+                Closing::Abandoned | Closing::Unseen => !(is_counted || is_passed),
+                Closing::Closed if self.end.is_some() => is_young(file) && is_short && !(is_counted || is_passed),
                 Closing::Closed => is_young(file) && !is_counted,
             };
             is_unsure && file.was_new && !file.is_renamed && !file.is_temporary
         })
     }
 
-    /// Those files, and the others with the same numbers, because a program may test only one file of a result.
+    /// The results that a doubtful snapshot leaves out too, because a resume uses that if there is no other. A file
+    /// that may be whole stays in it.
+    pub(crate) fn half_results(&self) -> impl Iterator<Item = &String> {
+        let is_half = |path: &str, file: &FileState| {
+            (file.size == 0 || file.form == Some(Form::Torn) || file.closing == Closing::Interrupted)
+                && file.named_step.is_none()
+                && self.has_finished_sibling(path, file)
+        };
+        let may_have_results = self.settings.scope == Scope::Folder && self.settings.done.is_none();
+        let cut = self.untaken_files().filter(move |(_, file)| may_have_results && is_cut(file));
+        cut.filter(move |(path, file)| is_half(path, file)).map(|(path, _)| path)
+    }
+
+    /// The unsure files, and the others with the same numbers, because a program may test only one file of a result.
     fn unfinished_items(&self) -> Vec<&String> {
         let unsure: BTreeMap<&String, &FileState> = self.unsure_files().collect();
         let numbers: BTreeMap<u64, &String> =

@@ -6,7 +6,7 @@ use crate::numbering::{Address, NewestCommit};
 use crate::rank::Rank;
 use crate::turn::Turn;
 use crate::{Action, Committed, Failure, Records};
-use muster_grading::Weight;
+use muster_grading::{CandidateKind, Weight};
 use muster_model::jobs::checkpoint::{Checkpoint, SaveAnswer};
 use muster_model::training::grade::{Doubt, Grade};
 
@@ -160,8 +160,10 @@ impl Rank {
         self.risk.failed_commit = None;
         if is_complete {
             self.steps.complete = Some(address.step);
+            // The beginning of a slow first save passes for progress.
+            let has_open_file = snapshot.kind == CandidateKind::Progress && !snapshot.doubtful_files.is_empty();
             self.steps.saved_ms =
-                (!placement.is_amendment).then_some(snapshot.made_ms).or(self.steps.saved_ms);
+                (!placement.is_amendment && !has_open_file).then_some(snapshot.made_ms).or(self.steps.saved_ms);
             if !placement.is_amendment || snapshot.weight > Weight::Log {
                 self.risk.on_advance();
             }

@@ -413,9 +413,11 @@ fn golden_results_that_travel() {
     golden.value("report", &muster_model::command::ReportKind::Results(results_report()));
     let early_results = vec![(50, results_report())];
     golden.value("progress", &Progress { early_results, predates_results: true, ..progress() });
-    golden.value("facts", &SaveFacts { step_without_results: Some(51), ..SaveFacts::default() });
+    let facts = SaveFacts { step_without_results: Some(51), ..SaveFacts::default() };
+    let verdicts = AttemptFacts { saves: Some(Box::new(facts)), ..AttemptFacts::default() };
+    let remnants = vec![Remnant::Flaw(super::flaw::results_lost())];
+    golden.value("history", &History { verdicts, remnants, ..super::attempt::history() });
     let results = (0..).zip(all).map(|(rank, results)| RankResultsOrder { rank, results }).collect();
     golden.value("order", &LaunchOrder { results, ..LaunchOrder::default() });
-    golden.value("lost", &Remnant::Flaw(super::flaw::results_lost()));
     golden.finish();
 }

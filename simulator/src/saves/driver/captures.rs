@@ -87,7 +87,7 @@ impl Capturer {
             history: match self.last.files.get(path) {
                 None => History::New,
                 Some(old) if old.content != file.content => History::Rewritten,
-                Some(old) if old.size < file.size => History::Grown,
+                Some(old) if old.size < file.size || old.is_open => History::Grown,
                 Some(_) => History::Same,
             },
         }

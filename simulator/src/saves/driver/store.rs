@@ -145,7 +145,7 @@ impl Store {
                 recovered.debts.lose(path, file);
             }
         }
-        Ok(recovered)
+        Ok(if own.is_none() && recovered.debts.is_empty() { unknown() } else { recovered })
     }
 
     fn has_version(&self, path: &str, file: &File) -> bool {

@@ -24,7 +24,7 @@ use std::fmt;
 /// The time between two attempts.
 const RESTART_MS: i64 = 1_000;
 /// Each exception may end at most one task in this many. The generator loses many machines during outages and uploads.
-const RARE: usize = 10;
+const RARE: usize = 50;
 
 /// How a task without a violation has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

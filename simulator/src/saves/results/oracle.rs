@@ -11,6 +11,8 @@ use crate::saves::timeline::{Folder, Purpose};
 
 /// After this many whole results, a worker has to know that an unfinished one is no save.
 const WITNESSES: usize = 2;
+/// The same if their names are also those of the parts of one save.
+const WITNESSES_OF_PARTS: usize = 8;
 
 fn results_of<'a>(program: &Program, resumed: &'a Resumed) -> &'a Folder {
     if program.is_inside { &resumed.folder } else { &resumed.results.files }
@@ -42,7 +44,7 @@ pub fn has_doubtful_first_result(program: &Program, resumed: &Resumed) -> bool {
     let whole = resumed.folder.values().filter(|file| file.purpose == Purpose::Result && file.is_whole);
     program.is_inside
         && halves(&resumed.folder).next().is_some()
-        && whole.count() < WITNESSES
+        && whole.count() < if program.stem == "part-" { WITNESSES_OF_PARTS } else { WITNESSES }
         && resumed.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_exact())
 }
 

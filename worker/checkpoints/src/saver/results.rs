@@ -10,7 +10,7 @@ use crate::snapshot::PauseGate;
 use muster_blobs::Store;
 use muster_model::training::results::{RankResults, ResultsId, StoredResults};
 use muster_proto::tasks::{blocking, spawn};
-use muster_saving::Summary;
+use muster_saving::{Failure, Summary};
 use muster_saving::results::{self, CaptureOrder};
 use muster_store::stoppable::with_flag;
 use parking_lot::Mutex;
@@ -59,6 +59,15 @@ impl CaptureNamer {
             }
         }
     }
+}
+
+/// The messages of the store's errors are those for a save, which is stored in this case.
+pub(super) fn failure_of(error: CommitError) -> Failure {
+    let message = match &error {
+        CommitError::Store(cause) => cause.to_string(),
+        other => other.to_string(),
+    };
+    Failure { message, ..error.into() }
 }
 
 impl ResultFiles {

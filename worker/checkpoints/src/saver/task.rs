@@ -2,7 +2,7 @@
 //! jobs. It decides nothing.
 
 use super::notes::GangNotes;
-use super::results::ResultFiles;
+use super::results::{self, ResultFiles};
 use super::uploads::Uploads;
 use super::whose::Beginning;
 use super::{Report, Tell, Whose};
@@ -311,7 +311,7 @@ impl Task {
             }
             Action::UploadResults(serial) => {
                 let done = |stored: Result<_, CommitError>| {
-                    Done::Event(Event::ResultsUploaded(stored.map_err(Failure::from)))
+                    Done::Event(Event::ResultsUploaded(stored.map_err(results::failure_of)))
                 };
                 jobs.results_upload = Some(jobs.start_upload(results.upload(serial), done));
             }

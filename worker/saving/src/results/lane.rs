@@ -50,6 +50,8 @@ struct Want {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Results {
     serial: u64,
+    /// The wall times of the last two saves, the older one first.
+    saves_ms: [Option<i64>; 2],
     wanted: Option<Want>,
     capturing: Option<Want>,
     /// When the next capture may begin, and whether a file of the last one has changed before its upload.
@@ -90,6 +92,9 @@ impl Results {
     fn want(&mut self, coverage: Coverage, saved_ms: i64, turn: &Turn) {
         // An earlier agent has used smaller numbers.
         self.serial = (self.serial + 1).max(turn.now.wall_ms.unsigned_abs());
+        if Some(saved_ms) > self.saves_ms[1] {
+            self.saves_ms = [self.saves_ms[1], Some(saved_ms)];
+        }
         let since_ms = self.wanted.map_or(turn.now.ms, |earlier| earlier.since_ms);
         // It also serves the saves of the capture that it replaces.
         let coverage = self.newest().map_or(coverage, |earlier| earlier.coverage.max(coverage));
@@ -276,7 +281,8 @@ impl Rank {
         }
         results.capturing = results.wanted.take();
         let is_urgent = end.is_some() || turn.now.ms >= want.since_ms + SETTLE_MS;
-        let order = CaptureOrder { serial: want.serial, saved_ms: want.saved_ms, end, is_urgent };
+        let saved_before_ms = results.saves_ms[0];
+        let order = CaptureOrder { serial: want.serial, saved_ms: want.saved_ms, saved_before_ms, end, is_urgent };
         turn.act(Action::Capture { order, is_spoiled: std::mem::take(&mut results.is_spoiled) });
         Some(())
     }

@@ -8,6 +8,7 @@
 use muster_grading::names::{FileClass, extension_of, is_table, is_temporary, name_of, parent_of, role_of};
 use muster_grading::{End, Form, FormReader, Manner};
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// Formats to which programs cannot add.
@@ -58,6 +59,8 @@ pub struct CaptureOrder {
     pub serial: u64,
     /// The save has the work of the program up to this time, ms since 1970.
     pub saved_ms: i64,
+    /// The same for the save before it in this attempt.
+    pub saved_before_ms: Option<i64>,
     /// Set after the last process has ended.
     pub end: Option<End>,
     /// It must not wait for a better moment.
@@ -235,10 +238,8 @@ impl Doubt<'_> {
             || (only_grows(&file.path)
                 && role_of(name_of(&file.path)).contains('#')
                 && !file.path.contains("rank"));
-        let is_after_save = file.history == History::New
-            && file.born_ms.is_some_and(|ms| ms + TICK_MS >= self.order.saved_ms);
+        let is_after_save = self.is_after_save();
         let is_appended = file.writer == Writer::Appending || only_grows(&file.path) || is_text(&file.path);
-        let is_one_piece = is_written_whole(&file.path) || file.history == History::Rewritten;
         match FileClass::of(&file.path) {
             FileClass::Log => Treatment::StoreBeginning(None),
             // It recovers from any instant.
@@ -247,19 +248,31 @@ impl Doubt<'_> {
             _ if is_temporary(&file.path) => Treatment::StoreBeginning(None),
             // Nothing counts a file as done while it is open. After a kill, what has followed it may.
             _ if is_after_save && (is_in_series || !is_appended) => {
-                let may_be_counted =
-                    file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
+                let may_be_counted = file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
                 Treatment::LeaveOut(may_be_counted.then_some(Debt::WriteAgain))
             }
-            _ if is_appended && !is_one_piece => {
-                Treatment::StoreBeginning(is_in_series.then_some(Debt::Continue))
-            }
-            _ if is_in_series || is_written_whole(&file.path) => Treatment::LeaveOut(Some(Debt::WriteAgain)),
+            // The save may count the bytes of each other file, so they come back. What is left to decide is whether
+            // the program has to go on with it.
+            _ if is_appended && !is_in_series && file.history != History::Rewritten => Treatment::StoreBeginning(None),
+            _ if self.has_usual_size() || form() == Form::Whole => Treatment::StoreBeginning(None),
             // A file that has grown while it stayed open through two saves is one that the program keeps adding to.
-            _ if matches!(file.history, History::New | History::Rewritten) => {
-                Treatment::StoreBeginning(Some(Debt::Continue))
+            _ if file.history == History::Grown && !is_in_series && !is_written_whole(&file.path) => {
+                Treatment::StoreBeginning(None)
             }
-            _ => Treatment::StoreBeginning(None),
+            _ => Treatment::StoreBeginning(Some(Debt::Continue)),
+        }
+    }
+
+    /// Whether the program has begun the file after its save, which therefore does not count on it.
+    fn is_after_save(&self) -> bool {
+        let Some(born_ms) = self.file.born_ms.filter(|_| self.file.history == History::New) else { return false };
+        // The times of files do not order what is in one tick of the kernel. A program that saves while it has a file
+        // open has done so before.
+        let spans_save = |span: Span| self.order.saved_before_ms.is_some_and(|ms| span.born_ms < ms && ms < span.written_ms);
+        match born_ms.cmp(&self.order.saved_ms) {
+            Ordering::Less => false,
+            Ordering::Equal => self.file.writer != Writer::Appending && !self.siblings().any(spans_save),
+            Ordering::Greater => true,
         }
     }
 

@@ -5,7 +5,7 @@ use muster_grading::{End, Form, Manner};
 
 const BEFORE: i64 = 500;
 const AFTER: i64 = 2_000;
-const RUNNING: CaptureOrder = CaptureOrder { serial: 1, saved_ms: 1_000, end: None, is_urgent: true };
+const RUNNING: CaptureOrder = CaptureOrder { serial: 1, saved_ms: 1_000, saved_before_ms: Some(500), end: None, is_urgent: true };
 const KILLED: CaptureOrder =
     CaptureOrder { end: Some(End { manner: Manner::Killed, signalled_ms: None }), ..RUNNING };
 
@@ -43,15 +43,15 @@ fn open_file_is_treated_by_its_name_its_age_and_its_history() {
         ("model.tmp", AFTER, History::New, LeaveOut(None)),
         ("model.tmp", BEFORE, History::New, StoreBeginning(None)),
         ("model.pt", AFTER, History::New, LeaveOut(None)),
-        ("model.pt", 990, History::New, LeaveOut(None)),
-        ("model.pt", 989, History::New, LeaveOut(Some(WriteAgain))),
-        ("MODEL.PT", AFTER, History::Rewritten, LeaveOut(Some(WriteAgain))),
+        ("model.pt", 1_000, History::New, LeaveOut(None)),
+        ("model.pt", 999, History::New, StoreBeginning(Some(Continue))),
+        ("MODEL.PT", AFTER, History::Rewritten, StoreBeginning(Some(Continue))),
         ("rows.csv", AFTER, History::New, StoreBeginning(None)),
         ("notes.txt", BEFORE, History::New, StoreBeginning(None)),
         ("rank1.csv", AFTER, History::New, StoreBeginning(None)),
         ("part-1.csv", AFTER, History::New, LeaveOut(None)),
         ("part-1.csv", BEFORE, History::Grown, StoreBeginning(Some(Continue))),
-        ("part-1.csv", BEFORE, History::Rewritten, LeaveOut(Some(WriteAgain))),
+        ("part-1.csv", BEFORE, History::Rewritten, StoreBeginning(Some(Continue))),
         ("frames.bin", BEFORE, History::New, StoreBeginning(Some(Continue))),
         ("frames.bin", BEFORE, History::Grown, StoreBeginning(None)),
     ] {
@@ -61,18 +61,35 @@ fn open_file_is_treated_by_its_name_its_age_and_its_history() {
 }
 
 #[test]
-fn appended_file_comes_back_unless_its_format_is_written_whole() {
+fn appended_file_comes_back() {
     let files = [file("frames.bin", AFTER, Writer::Appending), file("all.json", BEFORE, Writer::Appending)];
-    assert_eq!(treat(&files, RUNNING, Form::Unknown), [StoreBeginning(None), LeaveOut(Some(WriteAgain))]);
+    assert_eq!(treat(&files, RUNNING, Form::Unknown), [StoreBeginning(None); 2]);
 }
 
 #[test]
-fn open_file_after_a_finished_one_of_its_kind_has_to_be_written_again() {
-    for (first, expected) in
-        [("a/liver.bin", LeaveOut(Some(WriteAgain))), ("b/liver.bin", StoreBeginning(Some(Continue)))]
+fn file_that_was_open_at_the_save_comes_back_and_is_owed_unless_it_looks_whole() {
+    let shards = |size| {
+        let open = ResultFile { size, ..file("shard-2.bin", BEFORE, Writer::Open) };
+        [file("shard-0.bin", 0, Writer::Gone), file("shard-1.bin", 100, Writer::Gone), open]
+    };
+    for (size, form, debt) in
+        [(1_000, Form::Unknown, Some(Continue)), (2_000, Form::Unknown, None), (1_000, Form::Whole, None)]
     {
-        let files = [file(first, 0, Writer::Gone), file("a/lung.bin", BEFORE, Writer::Open)];
-        assert_eq!(treat(&files, RUNNING, Form::Unknown), [Store, expected], "{first}");
+        assert_eq!(treat(&shards(size), RUNNING, form), [Store, Store, StoreBeginning(debt)], "{size} {form:?}");
+    }
+}
+
+#[test]
+fn file_from_the_tick_of_the_save_is_after_it_unless_the_program_saves_with_open_files() {
+    for (first_ms, writer, expected) in [
+        (0, Writer::Open, LeaveOut(None)),
+        (400, Writer::Open, LeaveOut(None)),
+        (500, Writer::Open, LeaveOut(None)),
+        (450, Writer::Open, StoreBeginning(Some(Continue))),
+        (0, Writer::Appending, StoreBeginning(Some(Continue))),
+    ] {
+        let files = [file("shard-0.bin", first_ms, Writer::Gone), file("shard-1.bin", 1_000, writer)];
+        assert_eq!(treat(&files, RUNNING, Form::Unknown), [Store, expected], "{first_ms} {writer:?}");
     }
 }
 
@@ -87,7 +104,7 @@ fn capture_waits_only_to_avoid_a_debt() {
             BEFORE,
             Writer::Unknown,
             CaptureOrder { is_urgent: false, ..KILLED },
-            Some(LeaveOut(Some(WriteAgain))),
+            Some(StoreBeginning(Some(Continue))),
         ),
     ] {
         let selected = select(&[file("model.pt", born_ms, writer)], &order, &|_| Form::Torn);

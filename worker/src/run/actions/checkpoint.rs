@@ -48,6 +48,15 @@ pub(super) fn limit(local: &mut Local, deadline: Option<u64>) {
     local.saver.set_gone_at(local.gone_at);
 }
 
+/// The machine stays, so a save in progress gets its longest time.
+pub(super) fn lift_limit(local: &mut Local) {
+    if local.gone_at.take().is_some() {
+        local.saver.set_gone_at(None);
+        // A grace period that has ended stays so.
+        local.save_time.iter_mut().filter(|_| local.save_wait.is_some()).for_each(SaveTime::lift_deadline);
+    }
+}
+
 /// Writes the deadline file before the signal is sent, so that a task that gets the signal can read
 /// its deadline. A repeated order never makes the deadline later.
 pub(super) fn tell_deadline(local: &mut Local, dirs: &AttemptDirs, grace_ms: u64, deadline: Option<u64>) {

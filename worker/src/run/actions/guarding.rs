@@ -102,9 +102,8 @@ impl ActionRunner {
         let (watch, internal, step) = (watch_of(local), self.internal.clone(), saved.step);
         let resuming = local.saver.resuming.clone();
         let dirs = self.preparer.dirs.of(token.0);
-        // Only rank 0 has all outputs, in the order of the task. Those that travel with the save need no mark.
-        let marks_outputs = local.kept.rank == 0 && !local.more.results_travel;
-        let dir = local.kept.checkpoint.dir.clone().filter(|_| marks_outputs);
+        // Only rank 0 has all outputs, in the order of the task.
+        let dir = local.kept.checkpoint.dir.clone().filter(|_| local.kept.rank == 0);
         let outputs = local.kept.outputs.clone();
         let saver = local.saver.clone();
         let lag_ms = saved.mark.lag_ms;

@@ -47,6 +47,9 @@ impl ActionRunner {
                 cancel.cancel();
             }
             Phase::Launched => {
+                if order.deadline.is_none() && order.save_until.is_some() && !self.stopping {
+                    checkpoint::lift_limit(local);
+                }
                 let dirs = self.preparer.dirs.of(token);
                 let is_signalled =
                     local.grace.is_some() || (order.save_until.is_some() && signalled_at(&dirs).is_some());
@@ -89,10 +92,12 @@ impl ActionRunner {
             let most_ms = wait_ms.saturating_add(more_ms).min(WAIT_MAX_MS);
             let until = now.saturating_add(most_ms).min(last);
             let (until, latest) = match order.save_until.map(|at| at.min(limit)) {
+                // The signal would end its save at once, so it gets its grace period before that.
+                None if is_free && order.deadline.is_none() => (until, until.saturating_add(order.grace_ms).min(last)),
                 None => (until, until),
-                // The signal would end its save at once, so the extension comes before it.
+                // So does the extension, for which the shim postpones a timeout.
                 Some(at) if is_free => {
-                    let latest = at.min(since + WAIT_MAX_MS).min(last);
+                    let latest = at.min(since + WAIT_MAX_MS);
                     (until.min(latest), latest)
                 }
                 Some(at) => {
@@ -173,7 +178,8 @@ impl ActionRunner {
         checkpoint::tell_deadline(local, dirs, grace_ms, deadline);
         if signalled.is_none() {
             let shim = self.shim.clone();
-            let longest_ms = time.latest.saturating_sub(now);
+            // A deadline may be withdrawn, and the shim's time can only become shorter.
+            let longest_ms = SaveTime::new(now, grace_ms).latest - now;
             checkpoint::send_when_known(local.can_save.clone(), longest_ms, move |grace_ms| {
                 shim.stop(token, signal, grace_ms);
             });

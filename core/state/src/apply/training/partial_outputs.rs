@@ -1,6 +1,6 @@
 //! Outputs that a program had begun outside `checkpoint.dir` at the save from which it resumes. The mark of the
-//! checkpoint names them, so the worker of the earlier attempt may be lost. Only workers of 0.6.0 report them:
-//! later ones store the results with the save.
+//! checkpoint names them, so the worker of the earlier attempt may be lost. It matters where no results come back:
+//! for the checkpoint of another job, and for one that a worker of 0.6.0 has stored.
 
 use crate::apply::Apply;
 use muster_model::ids::{IndexRef, Token};
@@ -15,6 +15,9 @@ impl Apply<'_> {
             return self.forget_partial_outputs(at);
         }
         let Some(resumed) = self.state.restored_checkpoint(attempt) else { return };
+        if resumed.origin.is_none() && resumed.results.is_some() {
+            return;
+        }
         let Some(job) = self.state.job(at.job) else { return };
         let Some(task) = job.spec.task(at.task) else { return };
         let Some(dir) = job.common(at.task).checkpoint.as_deref().and_then(|it| it.dir.as_deref()) else {
