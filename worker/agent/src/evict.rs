@@ -370,7 +370,8 @@ impl Evictions {
         let Stop { token, signal, grace_ms, wait_ms, save_ms } = stop;
         let before = self.asked.get(&token).copied();
         // After a withdrawal, a save gets its whole extension, and the wait before the signal keeps its end.
-        let relaxed = before.filter(|before| before.deadline.is_some() && deadline.is_none() && save_ms.is_some());
+        let relaxed =
+            before.filter(|before| before.deadline.is_some() && deadline.is_none() && save_ms.is_some());
         let left_ms = relaxed.map_or(0, |before| before.end.saturating_sub(now.saturating_add(grace_ms)));
         let wait_ms = wait_ms.map(|ms| ms.max(left_ms));
         let end = now.saturating_add(grace_ms).saturating_add(wait_ms.unwrap_or(0));

@@ -89,7 +89,8 @@ impl Grader {
         if self.last_change_of_results_ms().is_some_and(|changed_ms| now_ms - changed_ms < IDLE_MS) {
             return true;
         }
-        if self.slow_first_saves(now_ms).any(|(path, file)| is_usual_save(path) && !file.is_changed_in_place) {
+        if self.slow_first_saves(now_ms).any(|(path, file)| is_usual_save(path) && !file.is_changed_in_place)
+        {
             return true;
         }
         let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else { return false };
@@ -116,7 +117,8 @@ impl Grader {
     /// results do not count.
     #[must_use]
     pub fn is_writing_save(&self, now_ms: i64, signalled_ms: i64) -> bool {
-        let is_for_signal = |path: &str, file: &FileState| file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path);
+        let is_for_signal =
+            |path: &str, file: &FileState| file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path);
         if self.slow_first_saves(now_ms).any(|(path, file)| is_for_signal(path, file)) {
             return true;
         }

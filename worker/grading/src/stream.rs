@@ -125,7 +125,6 @@ impl Grader {
         }
         // A program that saves between two results has finished that save when it begins the next result.
         let saved_ms = rewritten.iter().map(|(_, file)| file.changed_ms).max();
-        if std::env::var_os("T").is_some() && self.end.is_some() { eprintln!("   kinds {:?} rew {:?}", kinds.iter().map(|(k, s)| (k, s.begun_ms.first(), s.begun_ms.last())).collect::<Vec<_>>(), rewritten.iter().map(|(p, f)| (p, f.changed_ms)).collect::<Vec<_>>()); } //TRACE
         kinds.values().any(|series| {
             (series.begun_ms.len() >= MANY || series.numbers.len() > 1)
                 && saved_ms.is_none_or(|it| series.surrounds(it))
@@ -166,7 +165,8 @@ impl Grader {
             siblings.spans_ms.push((file.begun_ms, file.changed_ms));
             siblings.sizes.extend((!file.is_unfinished() && !is_young(file)).then_some(file.size));
         }
-        let usual: BTreeMap<&String, Usual> = roles.into_iter().map(|(role, it)| (role, it.usual())).collect();
+        let usual: BTreeMap<&String, Usual> =
+            roles.into_iter().map(|(role, it)| (role, it.usual())).collect();
         // Files without numbers have no common role.
         let least_size = usual.values().map(|usual| usual.least).filter(|least| *least > 0).min();
         // A table, a database or a save may count a result as done, so that no later attempt would make it again.
@@ -188,7 +188,9 @@ impl Grader {
                 _ if file.form == Some(Form::Whole) => false,
                 Closing::Interrupted | Closing::Unobserved => true,
                 Closing::Abandoned | Closing::Unseen => !(is_counted || is_passed),
-                Closing::Closed if self.end.is_some() => is_young(file) && is_short && !(is_counted || is_passed),
+                Closing::Closed if self.end.is_some() => {
+                    is_young(file) && is_short && !(is_counted || is_passed)
+                }
                 Closing::Closed => is_young(file) && !is_counted,
             };
             is_unsure && file.was_new && !file.is_renamed && !file.is_temporary

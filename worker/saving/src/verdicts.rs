@@ -161,9 +161,11 @@ impl Rank {
         if is_complete {
             self.steps.complete = Some(address.step);
             // The beginning of a slow first save passes for progress.
-            let has_open_file = snapshot.kind == CandidateKind::Progress && !snapshot.doubtful_files.is_empty();
-            self.steps.saved_ms =
-                (!placement.is_amendment && !has_open_file).then_some(snapshot.made_ms).or(self.steps.saved_ms);
+            let has_open_file =
+                snapshot.kind == CandidateKind::Progress && !snapshot.doubtful_files.is_empty();
+            self.steps.saved_ms = (!placement.is_amendment && !has_open_file)
+                .then_some(snapshot.made_ms)
+                .or(self.steps.saved_ms);
             if !placement.is_amendment || snapshot.weight > Weight::Log {
                 self.risk.on_advance();
             }

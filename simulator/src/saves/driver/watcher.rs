@@ -184,7 +184,6 @@ impl Watcher {
             return None;
         }
         let id = process.identify(&candidate.save);
-        if std::env::var_os("T").is_some() { let mut l: Vec<_> = process.folder().iter().map(|(p, f)| (f.born_ms, f.written_ms, p, f.size, f.is_whole, f.is_open)).collect(); l.sort(); eprintln!("{now_ms} {:?} {:?} s{} {} out {:?} unf {:?} end {:?} {demand:?}\n     {:?}", candidate.kind, candidate.doubt, candidate.save.serial, candidate.save.name, candidate.left_out, candidate.unfinished, self.scanner.grader.end(), &l[l.len().saturating_sub(4)..]); } //TRACE
         let is_complete_save = is_complete && candidate.kind == CandidateKind::Save;
         if is_complete_save {
             self.newest_save = Some(id.clone());

@@ -132,8 +132,13 @@ impl Attempt {
 
     fn capture_at(&mut self, end: Option<End>, is_urgent: bool) -> Captured {
         self.serial += 1;
-        let order =
-            CaptureOrder { serial: self.serial, saved_ms: crate::snapshot::scan::now_ms(), saved_before_ms: None, end, is_urgent };
+        let order = CaptureOrder {
+            serial: self.serial,
+            saved_ms: crate::snapshot::scan::now_ms(),
+            saved_before_ms: None,
+            end,
+            is_urgent,
+        };
         self.capturer.capture(&order).unwrap()
     }
 

@@ -282,7 +282,8 @@ impl Rank {
         results.capturing = results.wanted.take();
         let is_urgent = end.is_some() || turn.now.ms >= want.since_ms + SETTLE_MS;
         let saved_before_ms = results.saves_ms[0];
-        let order = CaptureOrder { serial: want.serial, saved_ms: want.saved_ms, saved_before_ms, end, is_urgent };
+        let order =
+            CaptureOrder { serial: want.serial, saved_ms: want.saved_ms, saved_before_ms, end, is_urgent };
         turn.act(Action::Capture { order, is_spoiled: std::mem::take(&mut results.is_spoiled) });
         Some(())
     }

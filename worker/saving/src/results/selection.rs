@@ -248,12 +248,15 @@ impl Doubt<'_> {
             _ if is_temporary(&file.path) => Treatment::StoreBeginning(None),
             // Nothing counts a file as done while it is open. After a kill, what has followed it may.
             _ if is_after_save && (is_in_series || !is_appended) => {
-                let may_be_counted = file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
+                let may_be_counted =
+                    file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
                 Treatment::LeaveOut(may_be_counted.then_some(Debt::WriteAgain))
             }
             // The save may count the bytes of each other file, so they come back. What is left to decide is whether
             // the program has to go on with it.
-            _ if is_appended && !is_in_series && file.history != History::Rewritten => Treatment::StoreBeginning(None),
+            _ if is_appended && !is_in_series && file.history != History::Rewritten => {
+                Treatment::StoreBeginning(None)
+            }
             _ if self.has_usual_size() || form() == Form::Whole => Treatment::StoreBeginning(None),
             // A file that has grown while it stayed open through two saves is one that the program keeps adding to.
             _ if file.history == History::Grown && !is_in_series && !is_written_whole(&file.path) => {
@@ -265,10 +268,14 @@ impl Doubt<'_> {
 
     /// Whether the program has begun the file after its save, which therefore does not count on it.
     fn is_after_save(&self) -> bool {
-        let Some(born_ms) = self.file.born_ms.filter(|_| self.file.history == History::New) else { return false };
+        let Some(born_ms) = self.file.born_ms.filter(|_| self.file.history == History::New) else {
+            return false;
+        };
         // The times of files do not order what is in one tick of the kernel. A program that saves while it has a file
         // open has done so before.
-        let spans_save = |span: Span| self.order.saved_before_ms.is_some_and(|ms| span.born_ms < ms && ms < span.written_ms);
+        let spans_save = |span: Span| {
+            self.order.saved_before_ms.is_some_and(|ms| span.born_ms < ms && ms < span.written_ms)
+        };
         match born_ms.cmp(&self.order.saved_ms) {
             Ordering::Less => false,
             Ordering::Equal => self.file.writer != Writer::Appending && !self.siblings().any(spans_save),

@@ -5,7 +5,8 @@ use muster_grading::{End, Form, Manner};
 
 const BEFORE: i64 = 500;
 const AFTER: i64 = 2_000;
-const RUNNING: CaptureOrder = CaptureOrder { serial: 1, saved_ms: 1_000, saved_before_ms: Some(500), end: None, is_urgent: true };
+const RUNNING: CaptureOrder =
+    CaptureOrder { serial: 1, saved_ms: 1_000, saved_before_ms: Some(500), end: None, is_urgent: true };
 const KILLED: CaptureOrder =
     CaptureOrder { end: Some(End { manner: Manner::Killed, signalled_ms: None }), ..RUNNING };
 
@@ -75,7 +76,11 @@ fn file_that_was_open_at_the_save_comes_back_and_is_owed_unless_it_looks_whole()
     for (size, form, debt) in
         [(1_000, Form::Unknown, Some(Continue)), (2_000, Form::Unknown, None), (1_000, Form::Whole, None)]
     {
-        assert_eq!(treat(&shards(size), RUNNING, form), [Store, Store, StoreBeginning(debt)], "{size} {form:?}");
+        assert_eq!(
+            treat(&shards(size), RUNNING, form),
+            [Store, Store, StoreBeginning(debt)],
+            "{size} {form:?}"
+        );
     }
 }
 

@@ -93,7 +93,9 @@ impl ActionRunner {
             let until = now.saturating_add(most_ms).min(last);
             let (until, latest) = match order.save_until.map(|at| at.min(limit)) {
                 // The signal would end its save at once, so it gets its grace period before that.
-                None if is_free && order.deadline.is_none() => (until, until.saturating_add(order.grace_ms).min(last)),
+                None if is_free && order.deadline.is_none() => {
+                    (until, until.saturating_add(order.grace_ms).min(last))
+                }
                 None => (until, until),
                 // So does the extension, for which the shim postpones a timeout.
                 Some(at) if is_free => {
