@@ -234,6 +234,7 @@ class AttemptDoc(TypedDict):
     stalled: NotRequired[bool]
     started: str | None
     state: str
+    step_without_results: NotRequired[int | None]
     steps_back: NotRequired[str | None]
     suggested_done: NotRequired[str | None]
     token: int
