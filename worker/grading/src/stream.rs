@@ -66,7 +66,7 @@ impl Siblings {
 impl Usual {
     /// One of several whole results is the smallest, but not by this much.
     fn is_far_above(self, size: u64) -> bool {
-        size < self.least && (self.is_uniform || size < self.least / 2)
+        size < self.least && (self.is_uniform || size <= self.least / 2)
     }
 }
 

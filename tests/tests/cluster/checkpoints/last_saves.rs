@@ -54,12 +54,12 @@ fn succeeds(cluster: &Cluster, args: &[&str]) {
 }
 
 #[test]
-fn save_that_outlasts_the_default_grace_is_finished() {
+fn save_that_outlasts_the_default_grace_and_a_withdrawn_deadline_is_finished() {
     let cluster = cluster();
     // The grace period and the time until SIGKILL are 12 s.
     let job = submit(&cluster, 63);
 
-    succeeds(&cluster, &["worker", "notice", "w1", "--in", "120s"]);
+    succeeds(&cluster, &["worker", "notice", "w1", "--in", "14s"]);
     until("the stop", SOON, || {
         let shown = cluster.cli.run(&["show", &job]).stdout;
         if shown.contains("evicted") { Ok(()) } else { Err(shown) }
@@ -68,6 +68,21 @@ fn save_that_outlasts_the_default_grace_is_finished() {
 
     assert_eq!(found_by(&cluster, 2), "last");
     succeeds(&cluster, &["cancel", "--discard-results", &job]);
+}
+
+#[test]
+fn slow_first_save_of_a_program_without_a_handler_is_finished_after_its_time_limit() {
+    let cluster = cluster();
+    let script =
+        "mkdir out; for _ in $(seq 40); do head -c 999 /dev/zero; sleep 0.2; done >out/model.bin; sleep 600";
+    let text = format!("run: {script}\ntimeout: 2s\ncheckpoint: {{dir: out, settle: 300ms}}\n");
+    let job = cluster.submit(&cluster.file("train.yaml", &text));
+
+    let _ = cluster.finished(job, SOON);
+
+    let copy = cluster.dir.path().join("last");
+    succeeds(&cluster, &["checkpoint", "get", &format!("{job}.main"), copy.to_str().unwrap()]);
+    assert_eq!(copy.join("model.bin").metadata().unwrap().len(), 40 * 999);
 }
 
 #[test]

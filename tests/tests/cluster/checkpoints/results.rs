@@ -114,7 +114,7 @@ fn lose_first_attempt(cluster: &Cluster, task: &ScriptedTask<'_>) -> String {
 #[test]
 fn results_beside_the_folder_have_the_rows_from_before_the_resume() {
     let cluster = Cluster::start(1, 1, &WORKER);
-    let job = submit_in(&cluster, &project(&cluster), "    strict: true\n");
+    let job = submit_in(&cluster, &project(&cluster), "strict: true\n");
     resume_and_succeed(&cluster, job, 1);
     assert_eq!(artifact(&cluster, &format!("{job}.t.rows")), "1\n2\n3\n4\n5\n6\n");
 }

@@ -76,5 +76,5 @@ fn output_that_was_begun_outside_the_folder_is_no_warning_after_a_resume() {
     write(2, "rows.csv");
     write(2, "end.txt");
     let (said, _) = finish(&cluster, &task);
-    assert!(!said.contains("rows.csv") && !said.contains("end.txt"), "{said}");
+    assert!(!said.contains("warning") && !said.contains("end.txt"), "{said}");
 }

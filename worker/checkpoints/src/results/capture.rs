@@ -321,7 +321,12 @@ impl Capture<'_> {
                 Treatment::StoreBeginning(debt) => (true, debt),
                 Treatment::LeaveOut(debt) => {
                     if debt.is_some() {
-                        holding.debts.add(path, attempt, Proof::Exists);
+                        let beginning = lost_beginning(holder.scope, moment, path, node);
+                        holding.debts.add(
+                            path,
+                            attempt,
+                            Proof::of_lost(path, rewritten.contains(path), beginning),
+                        );
                     }
                     continue;
                 }
@@ -348,7 +353,7 @@ impl Capture<'_> {
                 Ok(captured) => holding.add(path, captured, debt, attempt),
                 Err(error) if is_outdated(&error) && !is_lenient => holding.outdated.push(path.to_owned()),
                 Err(error) if is_unheld(&error) => {
-                    let beginning = lost_beginning(holder.scope, moment, wish);
+                    let beginning = lost_beginning(holder.scope, moment, path, node);
                     holding.debts.add(path, attempt, Proof::of_lost(path, wish.was_rewritten, beginning));
                 }
                 Err(error) => return Err(error),
@@ -424,11 +429,11 @@ impl Holding {
 }
 
 /// What is known of the bytes of a file that cannot be held.
-fn lost_beginning(scope: &Scope, moment: &Moment, wish: Wish<'_>) -> Option<Beginning> {
-    if let Some(KeptFile::Open { beginning, .. }) = moment.kept.get(wish.path) {
+fn lost_beginning(scope: &Scope, moment: &Moment, path: &str, node: &Node) -> Option<Beginning> {
+    if let Some(KeptFile::Open { beginning, .. }) = moment.kept.get(path) {
         return Some(*beginning);
     }
-    Beginning::of(&moment.open(scope, wish.path).ok()?, wish.node.size()).ok()
+    Beginning::of(&moment.open(scope, path).ok()?, node.size()).ok()
 }
 
 fn layout_of(listing: ResultListing, debts: Debts) -> Layout {

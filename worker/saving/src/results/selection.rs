@@ -252,18 +252,32 @@ impl Doubt<'_> {
                     file.writer == Writer::Unknown && self.is_followed() && !self.looks_short();
                 Treatment::LeaveOut(may_be_counted.then_some(Debt::WriteAgain))
             }
-            // The save may count the bytes of each other file, so they come back. What is left to decide is whether
-            // the program has to go on with it.
+            // The save may count the bytes of each other file.
             _ if is_appended && !is_in_series && file.history != History::Rewritten => {
                 Treatment::StoreBeginning(None)
             }
             _ if self.has_usual_size() || form() == Form::Whole => Treatment::StoreBeginning(None),
+            // It may also be half of a result that another thread writes, which a resume would skip.
+            _ if is_in_series && !self.is_continued() => Treatment::LeaveOut(Some(Debt::WriteAgain)),
             // A file that has grown while it stayed open through two saves is one that the program keeps adding to.
             _ if file.history == History::Grown && !is_in_series && !is_written_whole(&file.path) => {
                 Treatment::StoreBeginning(None)
             }
             _ => Treatment::StoreBeginning(Some(Debt::Continue)),
         }
+    }
+
+    /// Whether the program would rather add to the file after a resume than write it in one go.
+    fn is_continued(&self) -> bool {
+        let file = self.file;
+        let is_flushed_for_save = |end: End| {
+            end.manner != Manner::Killed
+                && end.signalled_ms.is_some_and(|ms| file.written_ms > ms + MEASURABLE_MS)
+        };
+        file.writer == Writer::Appending
+            || file.history == History::Grown
+            || only_grows(&file.path)
+            || self.order.end.is_some_and(is_flushed_for_save)
     }
 
     /// Whether the program has begun the file after its save, which therefore does not count on it.

@@ -68,18 +68,33 @@ fn appended_file_comes_back() {
 }
 
 #[test]
-fn file_that_was_open_at_the_save_comes_back_and_is_owed_unless_it_looks_whole() {
-    let shards = |size| {
-        let open = ResultFile { size, ..file("shard-2.bin", BEFORE, Writer::Open) };
-        [file("shard-0.bin", 0, Writer::Gone), file("shard-1.bin", 100, Writer::Gone), open]
-    };
-    for (size, form, debt) in
-        [(1_000, Form::Unknown, Some(Continue)), (2_000, Form::Unknown, None), (1_000, Form::Whole, None)]
-    {
+fn file_of_a_series_that_was_open_at_the_save_comes_back_if_it_is_continued_or_looks_whole() {
+    for (size, writer, history, form, expected) in [
+        (1_000, Writer::Open, History::New, Form::Unknown, LeaveOut(Some(WriteAgain))),
+        (1_000, Writer::Appending, History::New, Form::Unknown, StoreBeginning(Some(Continue))),
+        (1_000, Writer::Open, History::Grown, Form::Unknown, StoreBeginning(Some(Continue))),
+        (2_000, Writer::Appending, History::New, Form::Unknown, StoreBeginning(None)),
+        (1_000, Writer::Open, History::New, Form::Whole, StoreBeginning(None)),
+    ] {
+        let open = ResultFile { size, history, ..file("shard-2.bin", BEFORE, writer) };
+        let files = [file("shard-0.bin", 0, Writer::Gone), file("shard-1.bin", 100, Writer::Gone), open];
+        assert_eq!(treat(&files, RUNNING, form), [Store, Store, expected], "{size} {writer:?} {history:?}");
+    }
+}
+
+#[test]
+fn short_file_comes_back_if_the_program_has_written_it_after_the_signal() {
+    for (manner, signalled_ms, expected) in [
+        (Manner::Finished, 779, StoreBeginning(Some(Continue))),
+        (Manner::Finished, 780, LeaveOut(Some(WriteAgain))),
+        (Manner::Killed, 700, LeaveOut(Some(WriteAgain))),
+    ] {
+        let order = CaptureOrder { end: Some(End { manner, signalled_ms: Some(signalled_ms) }), ..RUNNING };
+        let files = series(BEFORE, &[2_000, 2_000, 1_000]);
         assert_eq!(
-            treat(&shards(size), RUNNING, form),
-            [Store, Store, StoreBeginning(debt)],
-            "{size} {form:?}"
+            treat(&files, order, Form::Unknown),
+            [Store, Store, expected],
+            "{manner:?} {signalled_ms}"
         );
     }
 }
@@ -90,7 +105,7 @@ fn file_from_the_tick_of_the_save_is_after_it_unless_the_program_saves_with_open
         (0, Writer::Open, LeaveOut(None)),
         (400, Writer::Open, LeaveOut(None)),
         (500, Writer::Open, LeaveOut(None)),
-        (450, Writer::Open, StoreBeginning(Some(Continue))),
+        (450, Writer::Open, LeaveOut(Some(WriteAgain))),
         (0, Writer::Appending, StoreBeginning(Some(Continue))),
     ] {
         let files = [file("shard-0.bin", first_ms, Writer::Gone), file("shard-1.bin", 1_000, writer)];
