@@ -151,7 +151,7 @@ fn repairs_reach_every_step() {
 fn assert_reached(names: impl IntoIterator<Item = &'static str>, runs: impl Iterator<Item = Options>) {
     let mut missing = BTreeSet::from_iter(names);
     for options in runs {
-        let seen = run_with(options).seen;
+        let seed = options.seed; let seen = run_with(options).seen; eprintln!("SEED {seed} {}", missing.iter().all(|it| seen.contains(*it))); //TRACE
         missing.retain(|name| !seen.contains(*name));
         if missing.is_empty() {
             return;

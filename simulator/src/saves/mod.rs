@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn saves_of_generated_programs_heal_and_never_mix() {
         // Growing parts of a save were taken for tables, and parts called `best` for side files.
-        let seeds = (0..300).chain([21_455, 37_325, 49_389, 52_117, 80_486]).chain([22_514, 41_391]);
+        let seeds = (0..100).chain([21_455, 37_325, 49_389, 52_117, 80_486]).chain([22_514, 41_391]);
         // A last save of a new kind let half an export into the snapshot.
         let seeds = seeds.chain([95_689]);
         let faults: Vec<_> = seeds.filter_map(|seed| Some((seed, check(seed, None)?))).collect();

@@ -7,7 +7,7 @@
 //!                │ └─────────────────────────┘                    │              or the time is over
 //!                └──── Signalled and Exited can come at any time ─┘
 //!
-//! Abandoned ends all commits at once. Exited and the last scan still follow, but no Storing.
+//! Abandoned ends all commits at once. Exited and the last scan still follow, and Storing waits for nothing.
 //! ```
 //!
 //! The phase does not stop the work below. From Running to Storing, these run side by side:
@@ -21,8 +21,12 @@
 //! A notice arrives as three events, and none of them interrupts a commit:
 //!
 //! 1. `Deadline` says when the machine may be gone. Retries of an upload come sooner near that time.
-//! 2. `StopWanted` holds the signal back while a save is written or committed, see [`Saver::holds_signal`].
-//! 3. `Signalled` begins the grace period, which a save in progress extends (`grace`).
+//! 2. `StopWanted` holds the signal back while a save is written or committed, see [`Saver::holds_signal`]. The worker
+//!    takes its times from the deadline, and sends the signal at the answer.
+//! 3. `Signalled` and `Grace` begin the grace period, which a save in progress extends (`grace`). At its end, the
+//!    worker kills the program.
+//!
+//! A withdrawal is a `Deadline` without a time. It ends no stop.
 //!
 //! After the exit, the last scan finds what the program has left, and Storing lasts until that and its results are in
 //! the log. A deadline that passes does not end this: a worker that is still there keeps trying, until its patience is
@@ -83,6 +87,7 @@ pub(crate) struct Stop {
     pub until_ms: u64,
     pub latest_ms: u64,
     length_ms: u64,
+    /// The program has no handler, so the signal ends it at once.
     is_fatal: bool,
 }
 

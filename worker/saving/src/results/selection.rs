@@ -45,6 +45,8 @@ const WRITTEN_WHOLE: [&str; 27] = [
 const TICK_MS: i64 = 10;
 /// The times of files do not show how long a shorter write has taken, ms.
 const MEASURABLE_MS: i64 = 2 * TICK_MS;
+/// A program flushes its results within this time before the end of its save, ms.
+const FLUSHED_MS: i64 = 2_000;
 /// This many files of one size show which size a whole one has.
 const WITNESSES: usize = 2;
 /// A file is compared with this many before it.
@@ -257,6 +259,10 @@ impl Doubt<'_> {
                 Treatment::StoreBeginning(None)
             }
             _ if self.has_usual_size() || form() == Form::Whole => Treatment::StoreBeginning(None),
+            _ if self.is_flushed_for_save() && !is_written_whole(&file.path) => {
+                let is_full = self.siblings().next().is_some_and(|before| before.size == file.size);
+                Treatment::StoreBeginning((file.writer == Writer::Unknown && !is_full).then_some(Debt::Continue))
+            }
             // It may also be half of a result that another thread writes, which a resume would skip.
             _ if is_in_series && !self.is_continued() => Treatment::LeaveOut(Some(Debt::WriteAgain)),
             // A file that has grown while it stayed open through two saves is one that the program keeps adding to.
@@ -267,17 +273,19 @@ impl Doubt<'_> {
         }
     }
 
+    /// Whether the program has written to the file just before its save, and not since. A signal between the two may
+    /// have ended the writer instead.
+    fn is_flushed_for_save(&self) -> bool {
+        let (written_ms, saved_ms) = (self.file.written_ms, self.order.saved_ms);
+        let signalled_ms = self.order.end.and_then(|end| end.signalled_ms);
+        let is_cut = signalled_ms.is_some_and(|ms| ms <= saved_ms && written_ms <= ms + MEASURABLE_MS);
+        // A writer that is seen to have it open in another mode may only be slow.
+        (0..=FLUSHED_MS).contains(&(saved_ms - written_ms)) && !is_cut && self.file.writer != Writer::Open && self.file.size > 0
+    }
+
     /// Whether the program would rather add to the file after a resume than write it in one go.
     fn is_continued(&self) -> bool {
-        let file = self.file;
-        let is_flushed_for_save = |end: End| {
-            end.manner != Manner::Killed
-                && end.signalled_ms.is_some_and(|ms| file.written_ms > ms + MEASURABLE_MS)
-        };
-        file.writer == Writer::Appending
-            || file.history == History::Grown
-            || only_grows(&file.path)
-            || self.order.end.is_some_and(is_flushed_for_save)
+        self.file.writer == Writer::Appending || self.file.history == History::Grown || only_grows(&self.file.path)
     }
 
     /// Whether the program has begun the file after its save, which therefore does not count on it.

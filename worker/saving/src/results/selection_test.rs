@@ -71,7 +71,7 @@ fn appended_file_comes_back() {
 fn file_of_a_series_that_was_open_at_the_save_comes_back_if_it_is_continued_or_looks_whole() {
     for (size, writer, history, form, expected) in [
         (1_000, Writer::Open, History::New, Form::Unknown, LeaveOut(Some(WriteAgain))),
-        (1_000, Writer::Appending, History::New, Form::Unknown, StoreBeginning(Some(Continue))),
+        (1_000, Writer::Appending, History::New, Form::Unknown, StoreBeginning(None)),
         (1_000, Writer::Open, History::Grown, Form::Unknown, StoreBeginning(Some(Continue))),
         (2_000, Writer::Appending, History::New, Form::Unknown, StoreBeginning(None)),
         (1_000, Writer::Open, History::New, Form::Whole, StoreBeginning(None)),
@@ -83,19 +83,22 @@ fn file_of_a_series_that_was_open_at_the_save_comes_back_if_it_is_continued_or_l
 }
 
 #[test]
-fn short_file_comes_back_if_the_program_has_written_it_after_the_signal() {
-    for (manner, signalled_ms, expected) in [
-        (Manner::Finished, 779, StoreBeginning(Some(Continue))),
-        (Manner::Finished, 780, LeaveOut(Some(WriteAgain))),
-        (Manner::Killed, 700, LeaveOut(Some(WriteAgain))),
+fn short_file_of_an_ended_task_comes_back_if_it_was_flushed_for_the_save() {
+    let owed = LeaveOut(Some(WriteAgain));
+    for (saved_ms, signalled_ms, expected) in [
+        (800, None, StoreBeginning(Some(Continue))),
+        (799, None, owed),
+        (2_800, None, StoreBeginning(Some(Continue))),
+        (2_801, None, owed),
+        (1_000, Some(779), StoreBeginning(Some(Continue))),
+        (1_000, Some(780), owed),
+        (1_000, Some(1_000), owed),
+        (1_000, Some(1_001), StoreBeginning(Some(Continue))),
     ] {
-        let order = CaptureOrder { end: Some(End { manner, signalled_ms: Some(signalled_ms) }), ..RUNNING };
-        let files = series(BEFORE, &[2_000, 2_000, 1_000]);
-        assert_eq!(
-            treat(&files, order, Form::Unknown),
-            [Store, Store, expected],
-            "{manner:?} {signalled_ms}"
-        );
+        let order = CaptureOrder { saved_ms, end: Some(End { manner: Manner::Killed, signalled_ms }), ..RUNNING };
+        let mut files = series(BEFORE, &[2_000, 2_000, 1_000]);
+        files.iter_mut().for_each(|file| file.path = file.path.replace("npy", "bin"));
+        assert_eq!(treat(&files, order, Form::Unknown), [Store, Store, expected], "{saved_ms} {signalled_ms:?}");
     }
 }
 
