@@ -261,7 +261,9 @@ impl Doubt<'_> {
             _ if self.has_usual_size() || form() == Form::Whole => Treatment::StoreBeginning(None),
             _ if self.is_flushed_for_save() && !is_written_whole(&file.path) => {
                 let is_full = self.siblings().next().is_some_and(|before| before.size == file.size);
-                Treatment::StoreBeginning((file.writer == Writer::Unknown && !is_full).then_some(Debt::Continue))
+                Treatment::StoreBeginning(
+                    (file.writer == Writer::Unknown && !is_full).then_some(Debt::Continue),
+                )
             }
             // It may also be half of a result that another thread writes, which a resume would skip.
             _ if is_in_series && !self.is_continued() => Treatment::LeaveOut(Some(Debt::WriteAgain)),
@@ -280,12 +282,17 @@ impl Doubt<'_> {
         let signalled_ms = self.order.end.and_then(|end| end.signalled_ms);
         let is_cut = signalled_ms.is_some_and(|ms| ms <= saved_ms && written_ms <= ms + MEASURABLE_MS);
         // A writer that is seen to have it open in another mode may only be slow.
-        (0..=FLUSHED_MS).contains(&(saved_ms - written_ms)) && !is_cut && self.file.writer != Writer::Open && self.file.size > 0
+        (0..=FLUSHED_MS).contains(&(saved_ms - written_ms))
+            && !is_cut
+            && self.file.writer != Writer::Open
+            && self.file.size > 0
     }
 
     /// Whether the program would rather add to the file after a resume than write it in one go.
     fn is_continued(&self) -> bool {
-        self.file.writer == Writer::Appending || self.file.history == History::Grown || only_grows(&self.file.path)
+        self.file.writer == Writer::Appending
+            || self.file.history == History::Grown
+            || only_grows(&self.file.path)
     }
 
     /// Whether the program has begun the file after its save, which therefore does not count on it.

@@ -95,10 +95,15 @@ fn short_file_of_an_ended_task_comes_back_if_it_was_flushed_for_the_save() {
         (1_000, Some(1_000), owed),
         (1_000, Some(1_001), StoreBeginning(Some(Continue))),
     ] {
-        let order = CaptureOrder { saved_ms, end: Some(End { manner: Manner::Killed, signalled_ms }), ..RUNNING };
+        let order =
+            CaptureOrder { saved_ms, end: Some(End { manner: Manner::Killed, signalled_ms }), ..RUNNING };
         let mut files = series(BEFORE, &[2_000, 2_000, 1_000]);
         files.iter_mut().for_each(|file| file.path = file.path.replace("npy", "bin"));
-        assert_eq!(treat(&files, order, Form::Unknown), [Store, Store, expected], "{saved_ms} {signalled_ms:?}");
+        assert_eq!(
+            treat(&files, order, Form::Unknown),
+            [Store, Store, expected],
+            "{saved_ms} {signalled_ms:?}"
+        );
     }
 }
 
