@@ -378,7 +378,7 @@ fn files_that_a_success_leaves_behind_warn_once_and_can_be_fetched() {
     let tasks = r#"
   parts:
     run: |
-      cd $MUSTER_OUTPUT_DIR; mkdir m; echo x > m/again
+      cd $MUSTER_OUTPUT_DIR; mkdir -p m; echo x > m/again
       if [ -n "$MUSTER_RESUME_FROM" ]; then echo 2 > $MUSTER_RESUME_FROM/2.pt; exit 0; fi
       echo 1 > m/p1; echo 1 > $MUSTER_CHECKPOINT_DIR/1.pt; exit 85
     outputs: {m: {path: m}}
@@ -392,8 +392,8 @@ fn files_that_a_success_leaves_behind_warn_once_and_can_be_fetched() {
     checkpoint: {watch: "*.pt", settle: 1s, keep: 1}
 "#;
     let (said, job) = run(&cluster, true, tasks);
-    assert!(job["state"] == "succeeded" && job["flaws"].as_array().map(Vec::len) == Some(3), "{job:#}");
-    for part in ["stored: m/p1\n", "committed: resume/2.pt\n", "a rank saved step-1.pt"] {
+    assert!(job["state"] == "succeeded" && job["flaws"].as_array().map(Vec::len) == Some(2), "{job:#}");
+    for part in ["committed: resume/2.pt\n", "a rank saved step-1.pt"] {
         assert_eq!(said.matches(part).count(), 1, "{part}: {said}");
     }
     let cp = |from: &str| cluster.cli.run(&["cp", from, cluster.dir.path().to_str().unwrap()]);

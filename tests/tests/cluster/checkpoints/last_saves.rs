@@ -62,7 +62,7 @@ fn save_that_outlasts_the_default_grace_and_a_withdrawn_deadline_is_finished() {
     succeeds(&cluster, &["worker", "notice", "w1", "--in", "14s"]);
     until("the stop", SOON, || {
         let shown = cluster.cli.run(&["show", &job]).stdout;
-        if shown.contains("evicted") { Ok(()) } else { Err(shown) }
+        if shown.contains("was asked to stop") { Ok(()) } else { Err(shown) }
     });
     succeeds(&cluster, &["worker", "notice", "w1", "--withdraw"]);
 

@@ -265,7 +265,7 @@ impl Task {
 
     async fn step(&mut self, event: Event) {
         let actions = self.machine.step(Now { ms: boot_ms(), wall_ms: now_ms() }, event);
-        // Whoever gets an answer finds the summary up to date, but the end is announced only after the clean-up.
+        // A caller that gets an answer finds the summary up to date, but the end is announced only after the clean-up.
         let mut summary = self.machine.summary();
         let is_closing = actions.iter().any(|action| matches!(action, Action::Close { .. }));
         let ending = summary.ending.take_if(|_| is_closing);

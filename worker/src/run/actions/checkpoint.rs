@@ -48,12 +48,14 @@ pub(super) fn limit(local: &mut Local, deadline: Option<u64>) {
     local.saver.set_gone_at(local.gone_at);
 }
 
-/// The machine stays, so a save in progress gets its longest time.
+/// The machine stays, so a save in progress gets its longest time. The caller waits for that again.
 pub(super) fn lift_limit(local: &mut Local) {
     if local.gone_at.take().is_some() {
         local.saver.set_gone_at(None);
         // A grace period that has ended stays so.
-        local.save_time.iter_mut().filter(|_| local.save_wait.is_some()).for_each(SaveTime::lift_deadline);
+        if local.save_wait.take().is_some() {
+            local.save_time.iter_mut().for_each(SaveTime::lift_deadline);
+        }
     }
 }
 

@@ -46,7 +46,8 @@ impl ActionRunner {
     pub fn stop_overdue(&mut self, now: u64) {
         let is_due = |local: &Local| {
             let due = local.started.and_then(|started| local.more.overdue_at(started));
-            let is_open = matches!(local.phase, Phase::Launched) && local.deadline.is_none();
+            let is_open =
+                matches!(local.phase, Phase::Launched) && local.deadline.is_none() && local.waiting.is_none();
             is_open && !local.timed_out && due.is_some_and(|due| due <= now)
         };
         let due: Vec<u64> =
