@@ -122,6 +122,10 @@ impl GraceOver {
             _ if is_short && is_for_peer => {
                 format!("another rank of the gang failed or was lost, so this one was stopped within {left}")
             }
+            // A program without a handler has had its time before the signal.
+            Some(GraceLimit::Deadline) if self.grace_ms == 0 => {
+                "the deadline of the drain or the notice came before the end of its save".to_owned()
+            }
             Some(GraceLimit::Deadline) => {
                 format!("the deadline of the drain or the notice left it only {left} to save")
             }

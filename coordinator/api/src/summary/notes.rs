@@ -201,6 +201,9 @@ fn kept_line(listed: ListedAttempt<'_>, kept: &KeptFilesDoc) -> SummaryLineDoc {
     // Another rank may have stored a file of the same name.
     let rank = listed.attempt.ranks.iter().find(|it| it.worker == *worker && it.rank > 0);
     let rank = rank.map_or_else(String::new, |it| format!("rank {} of ", it.rank));
-    kept_note(format!("{rank}{name} left files that are not stored ({files}) on {worker} until {until}"))
-        .about([name])
+    let text = match listed.attempt.left_with_results(files) {
+        Some(left) => format!("{rank}{name} {left}; they stay on {worker} until {until}"),
+        None => format!("{rank}{name} left files that are not stored ({files}) on {worker} until {until}"),
+    };
+    kept_note(text).about([name])
 }

@@ -114,6 +114,22 @@ fn summary_names_kept_files_without_the_size_of_their_folder() {
 }
 
 #[test]
+fn results_of_an_evicted_attempt_are_not_called_unstored() {
+    let kept = muster_documents::KeptFilesDoc {
+        files: "output/rows.csv".into(),
+        until: "2999-01-01T00:00:00.000Z".into(),
+        ..Default::default()
+    };
+    let attempt = AttemptDoc { kept: vec![kept], checkpoint_step: Some(3), ..ended(1, "evicted", "drain") };
+    let job = running(vec![task("t", vec![attempt])]);
+    let note = texts(&job, &JobEvidence::default(), SummaryLineKind::KeptFiles).remove(0);
+    assert!(
+        note.starts_with("t#1 left files (output/rows.csv), of which a resume gets only the results"),
+        "{note}"
+    );
+}
+
+#[test]
 fn summary_does_not_call_an_unread_log_free_of_errors() {
     let crash = AttemptDoc { cause_kind: Some(CauseKind::Exit), ..ended(1, "failed", "exited with code 1") };
     let job = running(vec![task("t", vec![crash, live(2)])]);

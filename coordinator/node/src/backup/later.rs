@@ -174,7 +174,8 @@ impl Later {
                     continue;
                 }
                 let SaveId { step, revision } = id;
-                let (mut grade, mut captures) = (Grade::default(), Vec::new());
+                let mut grade = Grade::default();
+                let mut captures = Vec::new();
                 let (mut parts, mut attempt, mut written) = (Vec::new(), 0, UNIX_EPOCH);
                 for rank in 0..ranks {
                     let Some(object) = manifests.get(&rank) else { break };

@@ -479,6 +479,15 @@ impl AttemptDoc {
         }
     }
 
+    /// The words for the `files` that it has left, if the next attempt gets the results among them.
+    #[must_use]
+    pub fn left_with_results(&self, files: &str) -> Option<String> {
+        let is_interrupted = matches!(self.state, AttemptStateWord::Evicted | AttemptStateWord::Lost);
+        (is_interrupted && self.last_save().is_some()).then(|| {
+            format!("left files ({files}), of which a resume gets only the results of its checkpoint")
+        })
+    }
+
     /// The words before the checkpoint of `resumed_step`. Only a program that has read it has resumed.
     #[must_use]
     pub fn resume_words(&self) -> &'static str {

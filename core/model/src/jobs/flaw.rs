@@ -290,8 +290,8 @@ impl fmt::Display for Flaw {
             ),
             Self::ResultsLost { files, attempt } => write!(
                 f,
-                "results of attempt {attempt} did not come back after the resume, and the program has not written \
-                 them again: {files}"
+                "results of attempt {attempt} did not come back whole after the resume, and the program has not \
+                 written them again: {files}"
             ),
             Self::Misplaced { files } => {
                 write!(f, "files saved into the resumed checkpoint are not committed: {files}")

@@ -213,5 +213,5 @@ fn results_that_no_save_has_fail_a_task_that_writes_only_its_later_rows() {
     let (doc, _) = task.ends();
     assert_eq!(doc["state"], "failed", "{doc:#}");
     let said = cluster.cli.run(&["wait", &task.job.to_string()]).stderr;
-    assert!(said.contains("did not come back after the resume"), "{said}");
+    assert!(said.contains("did not come back whole after the resume"), "{said}");
 }

@@ -140,10 +140,12 @@ pub fn kept_text(job: u64, tasks: &[TaskDoc], now_ms: i64) -> String {
         let name = attempt_name(task, attempt);
         let (zone, size) = (Zone::of(&kept.until), time::size(kept.size));
         let (files, place) = (visible(&kept.files), visible(&format!("{}:{}", kept.worker, kept.path)));
+        let left = attempt.left_with_results(&files).unwrap_or_else(|| {
+            format!("left files that are not stored in an output or a complete checkpoint ({files})")
+        });
         let _ = writeln!(
             out,
-            "note: {name} left files that are not stored in an output or a complete checkpoint ({files}); \
-             they stay in {place} (a folder of {size}) at most until {} {zone}",
+            "note: {name} {left}; they stay in {place} (a folder of {size}) at most until {} {zone}",
             zone.time(&kept.until)
         );
         // The cancellation may have interrupted a save.

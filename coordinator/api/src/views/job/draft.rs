@@ -232,8 +232,8 @@ impl JobDraft {
             // The first slice has set it, even for a page without tasks.
             ..self.head.unwrap_or_default()
         };
-        for task in doc.tasks.iter().filter(|_| !self.results_travel) {
-            for flaw in partial_outputs::flaws(&self.spec, task) {
+        if !self.results_travel {
+            for flaw in doc.tasks.iter().flat_map(|task| partial_outputs::flaws(&self.spec, task)) {
                 let mut known = doc.flaws.iter();
                 if !known.any(|it| it.task == flaw.task && it.kind == flaw.kind && it.subject == flaw.subject)
                 {
