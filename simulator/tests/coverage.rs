@@ -97,9 +97,17 @@ fn pools_reach_headroom_and_consolidation() {
 
 #[test]
 fn groups_reach_replacements_restarts_and_the_end_of_a_deadlock() {
-    // Small runs without faults. A deadlock is rare, because a requeue or a cancel of a rival ends it within its
-    // minute. The first run has one: its trace shows `queue-rivals`, and a `Preempt` a minute later.
-    let runs = [21_898, 8_732, 14_792].into_iter().map(Options::new);
+    // Only groups run, without faults. A deadlock is rare, because a requeue or a cancel of a rival ends it early.
+    let calm = |seed| Options {
+        groups: true,
+        jobs: 0,
+        workers: 3,
+        room: None,
+        serving: false,
+        safety_ms: 120_000,
+        ..Options::crowded(seed)
+    };
+    let runs = (0..200).map(calm);
     assert_reached(["GroupEnded", "GroupReplaced", "GroupRepeated", "GroupYielded"], runs);
 }
 
