@@ -160,10 +160,10 @@ fn saves(seeds: Range<u64>, has_only_results: bool) -> ExitCode {
     let failed = verdicts.iter().filter(|verdict| verdict.is_none()).count();
     let tally = results::Tally::of(verdicts.into_iter().flatten());
     println!("seeds {seeds:?}: {failed} failed; {tally}");
-    if !tally.are_exceptions_rare() {
+    if !tally.are_debts_rare() {
         println!("FAILED: too many tasks do not end with all their results");
     }
-    ExitCode::from(u8::from(failed > 0 || !tally.are_exceptions_rare()))
+    ExitCode::from(u8::from(failed > 0 || !tally.are_debts_rare()))
 }
 
 /// Runs the seeds `from..to` on all cores.

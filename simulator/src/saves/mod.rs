@@ -85,6 +85,7 @@ impl JudgedAttempt<'_> {
     fn stop(mut self, stop: Stop) -> Result<(), String> {
         let stop_ms = self.attempt.now_ms;
         let is_timely = self.attempt.ranks[0].watcher.timely_until_ms >= stop_ms;
+        let scanned_ms = self.attempt.ranks[0].watcher.scanned_ms;
         self.attempt.interrupt(0, stop);
         self.run_until(stop_ms + STORING_MS)?;
         if !self.attempt.has_left() {
@@ -92,8 +93,13 @@ impl JudgedAttempt<'_> {
         }
         let commits = &self.attempt.commits;
         let newest = commits.last().map(|commit| &commit.parts[0].folder);
+        let mut folder = self.attempt.ranks[0].process.folder.clone();
+        if !commits.iter().any(|commit| commit.is_complete) {
+            // A resume takes the doubtful checkpoint, which must not have a result that no scan has seen finished.
+            folder.retain(|_, file| file.purpose != Purpose::Result || file.written_ms < scanned_ms);
+        }
         if stop != Stop::LostWorker
-            && let Some(path) = unstored_work(&self.attempt.ranks[0].process.folder, newest)
+            && let Some(path) = unstored_work(&folder, newest)
         {
             return Err(format!("no checkpoint has the last {path}"));
         }

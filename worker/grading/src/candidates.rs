@@ -171,7 +171,10 @@ impl Grader {
         all.extend(stream);
         all.extend((is_due && !is_replaced).then_some(present));
         all.extend(with_unfinished);
-        all
+        if self.habits.has_complete || all.iter().any(|it| it.doubt.is_none()) {
+            return all;
+        }
+        all.into_iter().filter_map(|doubtful| self.without_half_items(doubtful)).collect()
     }
 
     /// The grade of the folder as it is now, whether or not a snapshot is due.

@@ -334,8 +334,7 @@ impl Grader {
 
     /// Whether a round consists of results that the program adds one by one, such as `item_17.npy`.
     pub(crate) fn is_stream(&self, round: &Round) -> bool {
-        self.settings.scope == Scope::Folder
-            && self.settings.done.is_none()
+        self.may_have_results()
             && round.overwritten.is_empty()
             && self.step_in_names(round).is_none()
             && self.number_in(round).is_none()

@@ -102,9 +102,24 @@ pub struct Habits {
     busy: BTreeSet<String>,
     /// A snapshot has had work in busy files, and no save.
     pub(crate) has_progress: bool,
+    /// There is a complete snapshot, so no resume takes a doubtful one by itself.
+    pub(crate) has_complete: bool,
+    /// The roles of results that the program has written one by one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    series: BTreeSet<String>,
 }
 
 impl Habits {
+    pub(crate) fn has_series(&self, role: &str) -> bool {
+        self.series.contains(role)
+    }
+
+    pub(crate) fn add_series(&mut self, role: String) {
+        if self.series.len() < ROLES_MAX {
+            self.series.insert(role);
+        }
+    }
+
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = &Layout> {
         self.layouts.iter().rev()
     }

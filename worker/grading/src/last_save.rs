@@ -56,6 +56,8 @@ impl Grader {
     /// Records that a snapshot has this candidate.
     pub fn taken(&mut self, candidate: &Candidate, now_ms: i64) {
         self.taken_ms = now_ms;
+        self.habits.has_complete |= candidate.doubt.is_none();
+        self.learn_series(candidate);
         self.serials = self.serials.max(candidate.save.serial);
         let is_current = self.round.as_ref().is_some_and(|round| Some(round.serial) == candidate.round);
         let round =

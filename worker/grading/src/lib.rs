@@ -10,6 +10,7 @@
 //! | busy | a file that no save waits for, such as a log or a database | `busy`, `new_files` |
 //! | round | a series of writes that may be one save | `rounds` |
 //! | stream | results that are added one by one, without a rest | `stream` |
+//! | item | one of many numbered results, whose half no snapshot may have | `items` |
 //! | pause, rest | a time without writes within a save, and between two saves | `boundaries` |
 //! | habits | the files of the last saves, and their order | `learning`, `habits`, `needs` |
 //! | candidate | a state of the folder with its grade: complete, or doubtful | `evidence`, `candidates`, `pace` |
@@ -26,6 +27,7 @@ mod files;
 mod habits;
 #[cfg(test)]
 mod irregular_test;
+mod items;
 mod last_save;
 mod learning;
 pub mod names;

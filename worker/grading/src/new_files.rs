@@ -19,6 +19,7 @@ enum Treatment {
 
 impl Grader {
     pub(crate) fn with_new_files(&self, mut candidate: Candidate) -> Candidate {
+        candidate.left_out.extend(self.begun_items().cloned());
         if candidate.doubt.is_some() {
             candidate.left_out.extend(self.half_results().cloned());
             return candidate;
@@ -82,7 +83,7 @@ impl Grader {
         }
         // The last save does not need a later file. One that grows for very long may be the work of another phase.
         let is_young = file.changed_ms - file.begun_ms < self.patience_ms();
-        if is_young && self.habits.has_recurring_save() {
+        if (is_young && self.habits.has_recurring_save()) || self.is_item(path, file) {
             Treatment::LeaveOut
         } else {
             Treatment::StoreAsDoubtful

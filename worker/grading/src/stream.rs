@@ -6,7 +6,7 @@
 use super::evidence::ends_at_signal;
 use super::files::{Closing, FileState};
 use super::scan::Form;
-use super::{Candidate, CandidateKind, Grader, SaveFacts, Scope, Weight};
+use super::{Candidate, CandidateKind, Grader, SaveFacts, Weight};
 use crate::names::{FileClass, extension_of, is_usual_save, name_of, parent_of};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,7 +103,7 @@ impl Grader {
 
     /// Whether some files since the last save are results of one kind, and the others are no save in progress.
     pub(crate) fn has_series(&self) -> bool {
-        if self.settings.scope != Scope::Folder || self.settings.done.is_some() || self.last.lost.is_some() {
+        if !self.may_have_results() || self.last.lost.is_some() {
             return false;
         }
         // A file can seem to be written twice, because its writer has closed it between a listing and the search.
@@ -153,7 +153,7 @@ impl Grader {
     }
 
     /// The new files that their writers may not have finished.
-    fn unsure_files(&self) -> impl Iterator<Item = (&String, &FileState)> {
+    pub(crate) fn unsure_files(&self) -> impl Iterator<Item = (&String, &FileState)> {
         // While the task runs, only a second listing shows that a file was closed with the size that the first one has.
         let is_young = |file: &FileState| match self.end {
             None => file.changed_ms >= self.scanned_before_ms,
@@ -205,8 +205,7 @@ impl Grader {
                 && file.named_step.is_none()
                 && self.has_finished_sibling(path, file)
         };
-        let may_have_results = self.settings.scope == Scope::Folder && self.settings.done.is_none();
-        let cut = self.untaken_files().filter(move |(_, file)| may_have_results && is_cut(file));
+        let cut = self.untaken_files().filter(|(_, file)| self.may_have_results() && is_cut(file));
         cut.filter(move |(path, file)| is_half(path, file)).map(|(path, _)| path)
     }
 

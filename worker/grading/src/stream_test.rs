@@ -140,11 +140,18 @@ fn left_out_at_kill(run: &mut Run) -> Option<Vec<String>> {
 }
 
 #[test]
-fn second_result_is_left_out_and_a_first_one_is_only_doubtful() {
+fn second_result_is_left_out() {
     let mut run = Run::new(None);
     run.write("doc1.npy", WHOLE).pass(100);
     assert_eq!(run.write("doc2.npy", HALF).end(Manner::Killed), [PROGRESS, doubtful(DoubtKind::Unsettled)]);
-    assert_eq!(Run::new(None).write("doc1.npy", HALF).end(Manner::Killed), [doubtful(DoubtKind::Unsettled)]);
+}
+
+#[test]
+fn first_result_is_in_no_snapshot_unlike_a_first_save() {
+    assert_eq!(Run::new(None).write("doc1.npy", HALF).end(Manner::Killed), []);
+    let stored = [doubtful(DoubtKind::Unsettled)];
+    assert_eq!(Run::new(None).write("model_1.bin", HALF).end(Manner::Killed), stored);
+    assert_eq!(Run::new(None).write("doc1.npy", WHOLE).end(Manner::Failed), stored);
 }
 
 #[test]

@@ -44,8 +44,8 @@ pub struct Watcher {
     /// Until when all scans were in time.
     pub timely_until_ms: i64,
     pub newest_save: Option<SaveId>,
+    pub scanned_ms: i64,
     scanner: Scanner,
-    scanned_ms: i64,
     settle_ms: i64,
     /// In a shared folder: what a rank above 0 writes, and what rank 0 knows of that.
     own_writes: OwnWrites,

@@ -23,7 +23,7 @@ use std::fmt;
 
 /// The time between two attempts.
 const RESTART_MS: i64 = 1_000;
-/// Each exception may end at most one task in this many. The generator loses many machines during outages and uploads.
+/// A debt may end at most one task in this many. The generator loses many machines during outages and uploads.
 const RARE: usize = 50;
 
 /// How a task without a violation has ended.
@@ -31,8 +31,6 @@ const RARE: usize = 50;
 pub enum Verdict {
     Complete,
     FailsByDebt,
-    /// It has resumed from a doubtful checkpoint with half of one of its first results.
-    DoubtfulStart,
 }
 
 /// The verdicts of many seeds.
@@ -40,7 +38,6 @@ pub enum Verdict {
 pub struct Tally {
     complete: usize,
     debts: usize,
-    doubtful_starts: usize,
 }
 
 impl Tally {
@@ -51,7 +48,6 @@ impl Tally {
             match verdict {
                 Verdict::Complete => tally.complete += 1,
                 Verdict::FailsByDebt => tally.debts += 1,
-                Verdict::DoubtfulStart => tally.doubtful_starts += 1,
             }
         }
         tally
@@ -59,20 +55,14 @@ impl Tally {
 
     /// One task proves nothing about a share, so a single seed passes.
     #[must_use]
-    pub fn are_exceptions_rare(&self) -> bool {
-        let all = self.complete + self.debts + self.doubtful_starts;
-        self.debts.max(self.doubtful_starts) <= all.div_ceil(RARE)
+    pub fn are_debts_rare(&self) -> bool {
+        self.debts <= (self.complete + self.debts).div_ceil(RARE)
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { complete, debts, doubtful_starts } = self;
-        write!(
-            f,
-            "{complete} tasks have all their results, {debts} fail by a debt, and {doubtful_starts} resume with \
-             half of a first result in a doubtful checkpoint"
-        )
+        write!(f, "{} tasks have all their results, and {} fail by a debt", self.complete, self.debts)
     }
 }
 
@@ -104,9 +94,6 @@ fn run_task(
     loop {
         // 1. Resume.
         let resumed = durable.resume(has_dir)?;
-        if oracle::has_doubtful_first_result(program, &resumed) {
-            return wrong_resume.map_or(Ok(Verdict::DoubtfulStart), Err);
-        }
         wrong_resume = wrong_resume.or_else(|| {
             let fault = oracle::fault_of_resume(program, &resumed)?;
             let checkpoint = resumed.checkpoint.as_ref().map(|it| (it.token, it.id(), &it.grade));
@@ -154,11 +141,12 @@ mod tests {
 
     #[test]
     fn results_of_generated_programs_are_as_after_a_restart_on_one_disk() {
-        let outcomes: Vec<_> = (0..300).map(|seed| (seed, check(seed, None))).collect();
+        let past_failures = [14_160, 15_365, 40_304, 63_725];
+        let outcomes: Vec<_> = (0..300).chain(past_failures).map(|seed| (seed, check(seed, None))).collect();
         let faults: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.is_err()).collect();
         assert!(faults.is_empty(), "{} seeds, such as {:?}", faults.len(), faults[0]);
         let tally = Tally::of(outcomes.into_iter().filter_map(|(_, outcome)| outcome.ok()));
-        assert!(tally.are_exceptions_rare(), "{tally}");
+        assert!(tally.are_debts_rare(), "{tally}");
     }
 
     /// Whether a seed that passes without the plant succeeds with a part because of it, for this cause.

@@ -9,11 +9,6 @@ use super::run::{rows_of, saved_items};
 use crate::saves::driver::Resumed;
 use crate::saves::timeline::{Folder, Purpose};
 
-/// After this many whole results, a worker has to know that an unfinished one is no save.
-const WITNESSES: usize = 2;
-/// The same if their names are also those of the parts of one save.
-const WITNESSES_OF_PARTS: usize = 8;
-
 fn results_of<'a>(program: &Program, resumed: &'a Resumed) -> &'a Folder {
     if program.is_inside { &resumed.folder } else { &resumed.results.files }
 }
@@ -36,16 +31,6 @@ pub fn gap(program: &Program, results: &Folder, items: u64) -> Option<String> {
         None => Some(path),
         Some(file) => (!file.is_whole).then(|| format!("half of {path}")),
     })
-}
-
-/// Whether a checkpoint has half of one of the first results, and says so. Such a file looks like a first save, which
-/// may be all the work that the program has.
-pub fn has_doubtful_first_result(program: &Program, resumed: &Resumed) -> bool {
-    let whole = resumed.folder.values().filter(|file| file.purpose == Purpose::Result && file.is_whole);
-    program.is_inside
-        && halves(&resumed.folder).next().is_some()
-        && whole.count() < if program.stem == "part-" { WITNESSES_OF_PARTS } else { WITNESSES }
-        && resumed.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_exact())
 }
 
 /// Why the disk of a resume is none that one disk has had. With debts it may lack results, because the task then fails

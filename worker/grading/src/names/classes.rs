@@ -38,6 +38,8 @@ const SAVES: [&str; 11] =
 const SAVE_WORDS: [&str; 6] = ["checkpoint", "ckpt", "model", "weights", "state", "snapshot"];
 /// Words in the names of what a model has computed.
 const RESULT_WORDS: [&str; 3] = ["predictions", "preds", "logits"];
+/// Words in the names of results that are written one by one.
+const ITEM_WORDS: [&str; 9] = ["part", "shard", "chunk", "batch", "sample", "item", "img", "image", "frame"];
 /// Words before the number of a rank.
 const RANK_WORDS: [&str; 4] = ["rank", "shard", "worker", "node"];
 /// A word of at least this many hexadecimal digits is a hash.
@@ -156,6 +158,11 @@ pub fn is_usual_save(path: &str) -> bool {
 pub(crate) fn is_resume_point(path: &str) -> bool {
     let name = name_of(path).to_ascii_lowercase();
     is_usual_save(path) && !is_called_best(&name) && !RESULT_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// Whether the name of a numbered file calls it one of many results.
+pub(crate) fn is_called_item(name: &str) -> bool {
+    ITEM_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// Whether the name suggests that the program writes this file only if its model has become better.

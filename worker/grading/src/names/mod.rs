@@ -6,11 +6,11 @@ mod pattern;
 mod steps;
 
 pub use classes::FileClass;
-pub(crate) use classes::is_resume_point;
 pub use classes::{
     extension_of, is_called_best, is_first_part, is_scratch_of_database, is_table, is_temporary,
     is_usual_save, role_of,
 };
+pub(crate) use classes::{is_called_item, is_resume_point};
 pub use pattern::Pattern;
 pub use steps::{
     STEP_MAX, fold_of, likely_step, names_a_step, number_of, part_of, save_number, step_in_name,
