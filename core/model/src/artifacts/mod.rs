@@ -10,6 +10,7 @@ pub mod catalog;
 pub mod contract;
 pub mod late;
 pub mod outside;
+pub mod pack;
 pub mod reuse;
 pub mod shipped_code;
 pub mod task_artifacts;

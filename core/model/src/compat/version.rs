@@ -165,6 +165,12 @@ impl Rules {
     pub fn saves_get_their_time(self) -> bool {
         self.0 >= ClusterVersion(7)
     }
+
+    /// Writers store small files in packs.
+    #[must_use]
+    pub fn small_files_are_packed(self) -> bool {
+        self.0 >= ClusterVersion(7)
+    }
 }
 
 impl ClusterVersion {
