@@ -11,12 +11,13 @@
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
 //! many · `disk` one sync for many · `reuse` blobs that exist · `digest`, `segments` hashes of files · `pace` parallel requests and their memory ·
 //! `foreign`, `outside` inputs of users · `target` a file that appears atomically · `calls` metrics · `error` ·
-//! `stoppable` blocking work that ends with its caller · `limits` all constants.
+//! `contents` the files of trees, in packs or as blobs · `stoppable` blocking work that ends with its caller · `limits` all constants.
 //!
 //! Out of scope: the keys and their meaning; failpoints, which each user of the store has itself.
 
 mod address;
 mod calls;
+mod contents;
 mod copy;
 mod digest;
 mod disk;
@@ -45,6 +46,7 @@ mod writable;
 
 pub use address::{StoreConfig, StoreOptions};
 pub use calls::Calls;
+pub use contents::{Contents, Fetch};
 pub use digest::{Digest, Digests, Hashes};
 pub use error::StoreError;
 pub use listing::Listed;

@@ -75,6 +75,8 @@ pub const DIRECT_FROM_BYTES: u64 = 8 << 20;
 pub const COPY_THREADS_MIN: usize = 4;
 pub const COPY_THREADS_MAX: usize = 8;
 
+/// Blobs and packs that are always read in parallel. A store may need 30 ms for each, whatever its size.
+pub const BLOBS_AT_ONCE: usize = 32;
 /// Calls that look for blobs of a directory in parallel, and the blobs for each.
 pub const LOOKS_AT_ONCE: usize = 32;
 pub const LOOKS_TOGETHER: usize = 64;

@@ -18,6 +18,7 @@ use crate::{StoreError, StoreOptions, download};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::has_id;
 use object_store::path::Path as Key;
 use object_store::{GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use percent_encoding::percent_decode_str;
@@ -204,7 +205,7 @@ impl Store {
         if self.reuse(id).await? { Ok(()) } else { self.put_at(&id.store_key(), bytes).await }
     }
 
-    /// Reads a blob and verifies its hash. A damaged one moves to `damaged/`: under its name, it would make each
+    /// Reads a blob or a pack, and verifies it. A damaged one moves to `damaged/`: under its name, it would make each
     /// writer of the same content skip its upload, and a cached result would look complete.
     ///
     /// # Errors
@@ -213,8 +214,8 @@ impl Store {
         let key = id.store_key();
         // The transfer can be at fault.
         for _ in 0..2 {
-            let bytes = self.get_in_turn(&key).await?;
-            if BlobId::of(&bytes) == id {
+            let bytes = self.read_in_turn(|| self.get_at(&key)).await?;
+            if has_id(&bytes, id) {
                 return Ok(bytes);
             }
         }
@@ -224,12 +225,15 @@ impl Store {
         Err(StoreError::damaged(&key, "its content has another hash"))
     }
 
-    /// Reads a small object as one of many. Its timeout begins with its turn.
-    async fn get_in_turn(&self, key: &str) -> Result<Bytes, StoreError> {
+    /// Makes a small read as one of many. Its timeout begins with its turn.
+    pub(crate) async fn read_in_turn<F>(&self, read: impl Fn() -> F) -> Result<Bytes, StoreError>
+    where
+        F: Future<Output = Result<Bytes, StoreError>>,
+    {
         let Some(lane) = self.cloud_lane(Direction::Down, RequestSize::Small) else {
-            return self.get_at(key).await;
+            return read().await;
         };
-        let bytes = lane.request_in_crowd(None, || self.get_at(key)).await?;
+        let bytes = lane.request_in_crowd(None, read).await?;
         lane.received(bytes.len() as u64);
         Ok(bytes)
     }

@@ -3,6 +3,7 @@
 use crate::{BlobError, Source, Warning};
 use bytes::Bytes;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::{PackLayout, Packing};
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, Tree};
 use std::collections::BTreeMap;
@@ -20,6 +21,36 @@ pub struct Packed {
     pub blobs: BTreeMap<BlobId, Source>,
     /// What is missing or different from the directory.
     pub warnings: Vec<Warning>,
+}
+
+/// What is stored under one ID.
+#[derive(Debug, Clone)]
+pub enum StoredObject {
+    Blob(Source),
+    /// With the source of each member.
+    Pack(PackLayout, BTreeMap<BlobId, Source>),
+}
+
+impl StoredObject {
+    /// The number of bytes.
+    #[must_use]
+    pub fn length(&self) -> usize {
+        match self {
+            Self::Blob(source) => source.length(),
+            Self::Pack(layout, _) => layout.size() as usize,
+        }
+    }
+
+    /// Reads the bytes of the object `id`, and verifies them. Blocks.
+    ///
+    /// # Errors
+    /// A file no longer exists, cannot be read, or has changed since it was packed.
+    pub fn read(&self, id: BlobId) -> Result<Bytes, BlobError> {
+        match self {
+            Self::Blob(source) => source.read(id),
+            Self::Pack(layout, sources) => layout.encode(|id| sources[&id].read(id)).map(Bytes::from),
+        }
+    }
 }
 
 impl Packed {
@@ -49,6 +80,21 @@ impl Packed {
         }
         let manifest = add(manifest);
         Ok(Self { manifest, tree, times, blobs, warnings })
+    }
+
+    /// What to store, including the manifest. A pack of files from other trees, which have no source here, is left
+    /// to [`muster_store::Contents::store_derived`].
+    #[must_use]
+    pub fn objects(&self, packing: Packing) -> BTreeMap<BlobId, StoredObject> {
+        let (mut singles, mut objects) = (self.blobs.clone(), BTreeMap::new());
+        for pack in self.tree.objects(packing).packs {
+            if pack.members().all(|(id, _)| singles.contains_key(&id)) {
+                let sources = pack.members().filter_map(|(id, _)| singles.remove_entry(&id)).collect();
+                objects.insert(pack.id(), StoredObject::Pack(pack, sources));
+            }
+        }
+        objects.extend(singles.into_iter().map(|(id, source)| (id, StoredObject::Blob(source))));
+        objects
     }
 
     /// Reads the bytes of one of `blobs`.

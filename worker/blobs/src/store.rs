@@ -4,6 +4,7 @@ use crate::{BlobError, GivenUp, Waiting};
 use bytes::Bytes;
 use muster_failpoint::{Point, pass};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::{Manifest, Tree};
 use muster_store::{Digest, Digests, Hashes, Precedence, StoreError};
 use std::fs::File;
@@ -12,7 +13,7 @@ use std::path::Path;
 
 /// A handle to the store. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Store(muster_store::Store, GivenUp, Waiting);
+pub struct Store(muster_store::Store, GivenUp, Waiting, Packing);
 
 impl Deref for Store {
     type Target = muster_store::Store;
@@ -28,7 +29,7 @@ impl Store {
     /// # Errors
     /// An invalid URL, or a directory that cannot be created.
     pub fn open(url: &str) -> Result<Self, StoreError> {
-        Ok(Self(muster_store::Store::open(url)?, GivenUp::default(), Waiting::default()))
+        Ok(Self(muster_store::Store::open(url)?, GivenUp::default(), Waiting::default(), Packing::Single))
     }
 
     /// Opens the store of the worker of `cluster` with this data directory. Does not create a missing
@@ -38,13 +39,24 @@ impl Store {
     /// An invalid URL.
     pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
         let store = muster_store::Store::open_for(url, cluster, data_dir)?;
-        Ok(Self(store, GivenUp::default(), Waiting::default()))
+        Ok(Self(store, GivenUp::default(), Waiting::default(), Packing::Single))
     }
 
     /// A handle whose transfers go before those of other handles while `precedence` is set.
     #[must_use]
     pub fn with_precedence(&self, precedence: Precedence) -> Self {
-        Self(self.0.with_precedence(precedence), self.1.clone(), self.2.clone())
+        Self(self.0.with_precedence(precedence), self.1.clone(), self.2.clone(), self.3)
+    }
+
+    /// A handle through which trees are stored in this form. A new handle writes what all releases read.
+    #[must_use]
+    pub fn with_packing(&self, packing: Packing) -> Self {
+        Self(self.0.clone(), self.1.clone(), self.2.clone(), packing)
+    }
+
+    #[must_use]
+    pub fn packing(&self) -> Packing {
+        self.3
     }
 
     /// What this worker gave up because it could not use the store.

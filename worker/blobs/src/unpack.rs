@@ -11,15 +11,17 @@ use futures::future::BoxFuture;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::on_disk;
 use muster_model::artifacts::tree::{CHUNK_BYTES, Entry, EntryKind, Tree};
-use muster_store::Load;
+use muster_store::limits::BLOBS_AT_ONCE;
+use muster_store::{Contents, Fetch, Load};
+use std::collections::HashMap;
 use std::fs::{File, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use tokio_util::sync::CancellationToken;
 
-/// The chunks that are always downloaded in parallel. A store may need 30 ms for each, whatever its size.
-const CHUNKS_AT_ONCE: usize = 32;
 /// Threads that copy a tree, and the files for which each is worth its start.
 const COPY_THREADS: usize = 8;
 const FILES_PER_THREAD: usize = 64;
@@ -29,9 +31,17 @@ const FILES_PER_THREAD: usize = 64;
 /// # Errors
 /// A missing or damaged blob, or an error of the file system.
 pub async fn unpack(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
+    unpack_part(tree, tree, to, store).await
+}
+
+/// As [`unpack`], for a selection of the stored `tree`.
+///
+/// # Errors
+/// As [`unpack`].
+pub async fn unpack_part(tree: &Tree, part: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
     let temporary = Temporary::beside(to)?;
-    download(tree, &temporary.0, store).await?;
-    times::restore(tree, &temporary.0)?;
+    download(tree, part, &temporary.0, store).await?;
+    times::restore(part, &temporary.0)?;
     temporary.keep_as(to)
 }
 
@@ -67,68 +77,114 @@ pub fn unpack_from(
 /// As [`unpack`], for [`copy`]: the file of the times stays, and the times are not set.
 pub(crate) async fn unpack_stored(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
     let temporary = Temporary::beside(to)?;
-    download(tree, &temporary.0, store).await?;
+    download(tree, tree, &temporary.0, store).await?;
     temporary.keep_as(to)
 }
 
-async fn download(tree: &Tree, root: &Path, store: &Store) -> Result<(), BlobError> {
-    make_dirs(tree, root)?;
-    let mut all = Vec::new();
-    let mut large = Vec::new();
-    for entry in &tree.entries {
-        let EntryKind::File { size, chunks } = &entry.kind else { continue };
-        let is_whole = chunks.len() <= 1;
-        if !is_whole {
-            let path = root.join(on_disk(&entry.path));
-            create(&path)?;
-            large.push((path, entry.mode));
+/// Downloads `part`, which has entries of the stored `tree`.
+async fn download(tree: &Tree, part: &Tree, root: &Path, store: &Store) -> Result<(), BlobError> {
+    make_dirs(part, root)?;
+    let entries: Vec<&Entry> = part.entries.iter().collect();
+    download_files(tree, &entries, root, store).await?;
+    make_links_and_modes(part, root)
+}
+
+/// Creates the files among `entries` with their modes below `root`, where their directories exist. They are from
+/// `tree`, which is the whole stored tree. Each content is fetched once.
+pub(crate) async fn download_files(
+    tree: &Tree,
+    entries: &[&Entry],
+    root: &Path,
+    store: &Store,
+) -> Result<(), BlobError> {
+    // 1. Find the places of each chunk.
+    let (mut places, mut ids) = (HashMap::<BlobId, Vec<Place>>::new(), Vec::new());
+    let (mut empty, mut large) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+        let path: Arc<Path> = root.join(on_disk(&entry.path)).into();
+        let whole = |mode| Place::Whole { path: path.clone(), mode };
+        match chunks.as_slice() {
+            [] => empty.push((whole(entry.mode), Bytes::new())),
+            [id] => places.entry(*id).or_default().push(whole(entry.mode)),
+            _ => {
+                // Its mode comes last, because it may keep the worker from writing the next chunk.
+                empty.push((whole(0o600), Bytes::new()));
+                large.push((path.clone(), entry.mode));
+                for (id, offset) in chunks.iter().zip((0_u64..).step_by(CHUNK_BYTES)) {
+                    places.entry(*id).or_default().push(Place::Part { path: path.clone(), offset });
+                }
+            }
         }
-        let numbers = 0..chunks.len().max(1);
-        all.extend(numbers.map(|number| {
-            let offset = (number * CHUNK_BYTES) as u64;
-            let bytes = (size - offset).min(CHUNK_BYTES as u64);
-            FileChunk { entry, id: chunks.get(number).copied(), offset, bytes, is_whole }
-        }));
+        ids.extend_from_slice(chunks);
     }
+    write_all(empty).await?;
+    // 2. Each request has one thread that writes what it brings.
+    let contents = store.contents_of(tree);
     // The boxes let the compiler prove that the future may move between threads.
-    let fetches: Box<dyn Iterator<Item = (Load, ChunkFetch<'_>)> + Send> =
-        Box::new(all.into_iter().map(|chunk| (Load::of_blob(chunk.bytes), chunk.fetch(root, store).boxed())));
-    store.transfer_all(CHUNKS_AT_ONCE, fetches).await?;
-    // Last, because a mode may keep the worker from writing the next chunk.
-    large.iter().try_for_each(|(path, mode)| set_mode(path, *mode))?;
-    make_links_and_modes(tree, root)
+    let fetches: Box<dyn Iterator<Item = (Load, ChunkFetch<'_>)> + Send> = Box::new(
+        contents
+            .fetches(ids)
+            .into_iter()
+            .map(|fetch| (fetch.load(), fetch_to_places(&contents, fetch, &places).boxed())),
+    );
+    store.transfer_all(BLOBS_AT_ONCE, fetches).await?;
+    large.iter().try_for_each(|(path, mode)| set_mode(path, *mode))
 }
 
 type ChunkFetch<'a> = BoxFuture<'a, Result<(), BlobError>>;
 
-/// A chunk with its place. The chunks of a file arrive in any order.
-#[derive(Clone, Copy)]
-struct FileChunk<'a> {
-    entry: &'a Entry,
-    /// `None` for an empty file.
-    id: Option<BlobId>,
-    offset: u64,
-    bytes: u64,
+/// Where a chunk is written. The chunks of a file arrive in any order.
+#[derive(Clone)]
+enum Place {
     /// It is the only one, and creates its file.
-    is_whole: bool,
+    Whole {
+        path: Arc<Path>,
+        mode: u32,
+    },
+    Part {
+        path: Arc<Path>,
+        offset: u64,
+    },
 }
 
-impl FileChunk<'_> {
-    async fn fetch(self, root: &Path, store: &Store) -> Result<(), BlobError> {
-        let bytes = match self.id {
-            Some(id) => store.get(id).await?,
-            None => Bytes::new(),
+impl Place {
+    fn write(&self, bytes: &[u8]) -> Result<(), BlobError> {
+        let (written, path) = match self {
+            Self::Whole { path, mode } => {
+                let mut file = create(path)?;
+                (
+                    file.write_all(bytes).and_then(|()| file.set_permissions(Permissions::from_mode(*mode))),
+                    path,
+                )
+            }
+            Self::Part { path, offset } => (reopen(path)?.write_all_at(bytes, *offset), path),
         };
-        let path = root.join(on_disk(&self.entry.path));
-        let mode = self.entry.mode;
-        let Self { offset, is_whole, .. } = self;
-        let write = move || {
-            let file = if is_whole { create(&path)? } else { reopen(&path)? };
-            file.write_all_at(&bytes, offset).map_err(BlobError::file("write", &path))?;
-            if is_whole { set_mode(&path, mode) } else { Ok(()) }
-        };
-        tokio::task::spawn_blocking(write).await.unwrap_or(Err(BlobError::Stopped))
+        written.map_err(|error| BlobError::file("write", &**path)(error))
     }
+}
+
+async fn fetch_to_places(
+    contents: &Contents,
+    fetch: Fetch,
+    places: &HashMap<BlobId, Vec<Place>>,
+) -> Result<(), BlobError> {
+    let mut writes = Vec::new();
+    for (id, bytes) in contents.fetch(fetch).await? {
+        writes.extend(places[&id].iter().map(|place| (place.clone(), bytes.clone())));
+    }
+    write_all(writes).await
+}
+
+/// Writes on one thread, which stops when its caller is dropped: the directory is removed then.
+async fn write_all(writes: Vec<(Place, Bytes)>) -> Result<(), BlobError> {
+    let stop = CancellationToken::new();
+    let _stops_on_drop = stop.clone().drop_guard();
+    let write = move || {
+        let mut writes = writes.iter().take_while(|_| !stop.is_cancelled());
+        writes.try_for_each(|(place, bytes)| place.write(bytes))
+    };
+    tokio::task::spawn_blocking(write).await.unwrap_or(Err(BlobError::Stopped))
 }
 
 /// Copies `tree` from the directory `from` of [`unpack_stored`] to `to`. Blocks. Calls `stopped`

@@ -4,7 +4,7 @@
 use super::prepare::{Preparer, unplaced};
 use crate::artifacts::items::may_link_to_other;
 use crate::shim::client::AttemptDirs;
-use muster_blobs::{STORE_PATIENCE, patiently, unpack};
+use muster_blobs::{STORE_PATIENCE, patiently, unpack_part};
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -37,7 +37,8 @@ impl Preparer {
             return Ok(None);
         }
         let top = dirs.input(&input.name);
-        let place = patiently(STORE_PATIENCE, &input.name, || unpack(&part, &top, self.cache.store()));
+        let place =
+            patiently(STORE_PATIENCE, &input.name, || unpack_part(&tree, &part, &top, self.cache.store()));
         let placed = cancel.run_until_cancelled(Box::pin(place)).await.ok_or(Outcome::Fenced)?;
         placed.map_err(|error| unplaced(&what, &error))?;
         Ok(Some(top))
