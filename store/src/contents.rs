@@ -191,7 +191,6 @@ impl Contents {
 
     /// One item for each of `ids`, in their order. They can also be blobs that are no chunks. Other tasks read and
     /// verify up to about 16 MiB ahead. An error ends the stream.
-    #[must_use]
     pub fn stream(&self, ids: Vec<BlobId>) -> BoxStream<'static, Result<Bytes, StoreError>> {
         let contents = self.clone();
         let read = move |window: Vec<BlobId>| {
@@ -285,8 +284,14 @@ impl Contents {
             read => return read,
         };
         let reads: Vec<_> = ids.iter().map(|id| self.read_single(*id).boxed()).collect();
-        let read: Result<Vec<Bytes>, _> = stream::iter(reads).buffered(REQUESTS_MAX).try_collect().await;
-        read.map_err(|(id, of_blob)| named(of_pack, of_blob, &self.0.places[&id].path))
+        let (mut reads, mut all) = (stream::iter(reads).buffered(REQUESTS_MAX), Vec::new());
+        while let Some(read) = reads.next().await {
+            match read {
+                Ok(bytes) => all.push(bytes),
+                Err(of_blob) => return Err(named(of_pack, of_blob, &self.0.places[&ids[all.len()]].path)),
+            }
+        }
+        Ok(all)
     }
 
     async fn read_pack(&self, first: &Place, ids: &[BlobId]) -> Result<Vec<Bytes>, StoreError> {
@@ -309,10 +314,10 @@ impl Contents {
         Ok(ids.iter().map(content).collect())
     }
 
-    async fn read_single(&self, id: BlobId) -> Result<Bytes, (BlobId, StoreError)> {
+    async fn read_single(&self, id: BlobId) -> Result<Bytes, StoreError> {
         // The semaphore is never closed.
         let _permit = self.0.singles.acquire().await.ok();
-        self.0.store.get(id).await.map_err(|error| (id, error))
+        self.0.store.get(id).await
     }
 }
 

@@ -39,7 +39,7 @@ pub use downloads::Destination;
 pub use error::{BlobError, LinkFault, Trouble};
 pub use given_up::GivenUp;
 pub use ignored::{IgnoredPath, content_pattern, escaped};
-pub use merged::{MergedTree, RankTree, merge};
+pub use merged::{MergedTree, RankTree, merge, store_merged};
 pub use muster_model::artifacts::pack::Packing;
 pub use output::{OutsideTarget, check_output, pack_output, pack_output_in};
 pub use pack::{Workdir, pack};

@@ -6,7 +6,7 @@
 
 use crate::ignored::is_in_folder_of_tool;
 use crate::log_names::is_log;
-use crate::{BlobError, Packed, Store};
+use crate::{BlobError, Packed, Store, upload};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::times::{Modified, NAME};
 use muster_model::artifacts::tree::{BadTree, Entry, EntryKind, Tree};
@@ -32,7 +32,7 @@ pub struct RankTree {
 pub enum MergedTree {
     /// The part at this position has all of them.
     Part(usize),
-    /// It has only the blobs of its manifest, because the ranks have stored the others.
+    /// It has only the blobs of its manifest, because the ranks have stored the files. See [`store_merged`].
     New(Box<Packed>),
 }
 
@@ -65,6 +65,14 @@ impl RankTree {
             );
         }
         Ok(Self { rank, is_single: tree.single, entries, unchanged })
+    }
+
+    /// Without the file of times, which changes no pack.
+    fn tree(&self) -> Tree {
+        Tree {
+            single: self.is_single,
+            entries: self.entries.values().map(|(entry, _)| entry.clone()).collect(),
+        }
     }
 
     /// The results of this rank that `first` lacks, or has with other content.
@@ -136,6 +144,16 @@ pub fn merge(parts: &[RankTree]) -> Result<(MergedTree, Vec<String>), BadTree> {
     Ok((MergedTree::New(Box::new(packed)), conflicts))
 }
 
+/// Stores the tree that [`merge`] has made of `parts`. Its small files share other packs than those of the ranks.
+///
+/// # Errors
+/// A file of a rank is missing or damaged, or another error of the store.
+pub async fn store_merged(merged: &Packed, parts: &[RankTree], store: &Store) -> Result<(), BlobError> {
+    let contents = store.contents_of_all(parts.iter().map(RankTree::tree));
+    contents.store_derived(&merged.tree, store.packing()).await?;
+    upload(merged, store).await
+}
+
 /// Gives each name to the first rank that has written it. Also returns the names under which ranks differ.
 fn first_of_each_name(parts: &[RankTree]) -> (Entries, BTreeSet<&str>) {
     let mut all = parts[0].entries.clone();
@@ -205,6 +223,32 @@ mod tests {
             part.entries.insert(path.to_owned(), (Entry { path: path.to_owned(), mode: 0o644, kind }, None));
         }
         part
+    }
+
+    #[tokio::test]
+    async fn merged_output_is_readable_from_its_own_packs() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        let store = store.with_packing(crate::Packing::Packs);
+        let mut parts = Vec::new();
+        for rank in 0..2 {
+            let dir = top.path().join(rank.to_string());
+            std::fs::create_dir(&dir).unwrap();
+            for name in (0..20).map(|n| format!("{n}-{rank}")) {
+                std::fs::write(dir.join(&name), &name).unwrap();
+            }
+            let packed = crate::pack(&dir).unwrap();
+            upload(&packed, &store).await.unwrap();
+            parts.push(RankTree::load(&store, rank, packed.manifest, BTreeSet::new()).await.unwrap());
+        }
+        let (MergedTree::New(merged), _) = merge(&parts).unwrap() else {
+            panic!("the ranks have other files")
+        };
+        store_merged(&merged, &parts, &store).await.unwrap();
+        let to = top.path().join("to");
+        crate::unpack(&store.tree(merged.manifest).await.unwrap(), &to, &store).await.unwrap();
+        assert_eq!(std::fs::read_dir(&to).unwrap().count(), 40);
+        assert_eq!(std::fs::read(to.join("7-1")).unwrap(), b"7-1");
     }
 
     #[test]

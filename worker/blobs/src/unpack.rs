@@ -12,6 +12,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::on_disk;
 use muster_model::artifacts::tree::{CHUNK_BYTES, Entry, EntryKind, Tree};
 use muster_store::limits::BLOBS_AT_ONCE;
+use muster_store::stoppable::{blocking, is_stopped};
 use muster_store::{Contents, Fetch, Load};
 use std::collections::HashMap;
 use std::fs::{File, Permissions};
@@ -20,7 +21,6 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use tokio_util::sync::CancellationToken;
 
 /// Threads that copy a tree, and the files for which each is worth its start.
 const COPY_THREADS: usize = 8;
@@ -178,13 +178,9 @@ async fn fetch_to_places(
 
 /// Writes on one thread, which stops when its caller is dropped: the directory is removed then.
 async fn write_all(writes: Vec<(Place, Bytes)>) -> Result<(), BlobError> {
-    let stop = CancellationToken::new();
-    let _stops_on_drop = stop.clone().drop_guard();
-    let write = move || {
-        let mut writes = writes.iter().take_while(|_| !stop.is_cancelled());
-        writes.try_for_each(|(place, bytes)| place.write(bytes))
-    };
-    tokio::task::spawn_blocking(write).await.unwrap_or(Err(BlobError::Stopped))
+    let write =
+        move || writes.iter().take_while(|_| !is_stopped()).try_for_each(|(place, bytes)| place.write(bytes));
+    blocking(write).await.unwrap_or(Err(BlobError::Stopped))
 }
 
 /// Copies `tree` from the directory `from` of [`unpack_stored`] to `to`. Blocks. Calls `stopped`

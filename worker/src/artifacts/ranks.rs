@@ -8,7 +8,7 @@ use super::places::Places;
 use super::{Collected, PAUSE_FIRST, PAUSE_LAST, collect, items};
 use crate::logs::LogFile;
 use futures::future::try_join_all;
-use muster_blobs::{BlobError, MergedTree, RankTree, Store, Trouble, merge, upload};
+use muster_blobs::{BlobError, MergedTree, RankTree, Store, Trouble, merge, store_merged};
 use muster_format::{Kind, Stored};
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::ids::IndexRef;
@@ -231,7 +231,7 @@ impl RankOutputs<'_> {
         let mut artifact = match tree {
             MergedTree::Part(position) => parts[position].artifact.clone(),
             MergedTree::New(packed) => {
-                upload(&packed, self.store).await?;
+                Box::pin(store_merged(&packed, &trees, self.store)).await?;
                 let items = self
                     .listed
                     .contains(name)

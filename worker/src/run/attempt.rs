@@ -159,6 +159,9 @@ pub struct KeptMore {
     /// Whether its results travel with its saves.
     #[serde(skip)]
     pub results_travel: bool,
+    /// Small files of its outputs are stored in packs.
+    #[serde(skip)]
+    pub packs_files: bool,
 }
 
 impl KeptMore {
@@ -180,6 +183,7 @@ impl KeptMore {
             has_whole_logs: order.is_some_and(|order| order.launch.rules().results_are_kept()),
             reports_scores: order.is_some_and(|order| order.launch.rules().results_are_kept()),
             results_travel: order.is_some_and(|order| ResultPlaces::travel_with(&order.launch)),
+            packs_files: order.is_some_and(|order| order.launch.rules().small_files_are_packed()),
             failure_cover: order.map(|order| FailureCover::of(&order.launch)),
             highest_kept: order.and_then(|order| order.launch.highest_kept),
             shared: order

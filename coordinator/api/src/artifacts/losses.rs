@@ -5,11 +5,11 @@ use crate::service::Service;
 use futures::StreamExt;
 use muster_documents::ArtifactDoc;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::tree::EntryKind;
+use muster_model::artifacts::pack::Packing;
 use muster_node::store::StoreError;
 use std::time::Duration;
 
-/// Number of chunks that the first page of a list checks. Later pages check only the manifests.
+/// Number of objects that the first page of a list checks. Later pages check only the manifests.
 const CHUNKS_MAX: usize = 500;
 /// Number of outputs that are checked in parallel.
 const AT_ONCE: usize = 32;
@@ -40,15 +40,17 @@ impl Service {
         if samples == 0 {
             return self.store.exists(manifest).await;
         }
-        let mut all = Vec::new();
-        for entry in self.tree(manifest).await?.entries {
-            if let EntryKind::File { chunks, .. } = entry.kind {
-                all.extend(chunks);
+        let objects = self.tree(manifest).await?.objects(Packing::Packs);
+        let all: Vec<BlobId> = objects.ids().collect();
+        for at in (0..all.len()).step_by(all.len().div_ceil(samples).max(1)) {
+            if self.store.exists(all[at]).await? {
+                continue;
             }
-        }
-        let distance = all.len().div_ceil(samples).max(1);
-        for chunk in all.into_iter().step_by(distance) {
-            if !self.store.exists(chunk).await? {
+            // In place of a pack, its contents can be blobs.
+            let Some((first, _)) = objects.packs.get(at).and_then(|pack| pack.members().next()) else {
+                return Ok(false);
+            };
+            if !self.store.exists(first).await? {
                 return Ok(false);
             }
         }

@@ -10,22 +10,20 @@ use crate::access::rights;
 use crate::artifacts::tar_head::{END, Head, HeadKind};
 use crate::service::Service;
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::times::{self, Modified};
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, EntryKind, Manifest, Tree};
 use muster_node::error::ApiError;
-use muster_node::store::{Store, StoreError};
+use muster_node::store::StoreError;
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
+use muster_store::Contents;
 pub use publish::{Published, is_readable};
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-/// Number of parts that are read from the store before they are sent. Each has at most 1 MiB.
-const READ_AHEAD: usize = 4;
 
 /// The name of an output, and optionally of one file in it.
 #[derive(Debug, Clone)]
@@ -50,7 +48,7 @@ pub struct StoredOutput {
     content: Content,
     /// The time of entries without their own.
     modified: Modified,
-    store: Store,
+    contents: Contents,
 }
 
 enum Content {
@@ -128,7 +126,7 @@ impl Service {
         modified: Modified,
     ) -> Result<StoredOutput, ApiError> {
         let tree = self.tree(hash).await?;
-        let store = self.store.clone();
+        let contents = self.store.contents_of(&tree);
         let file = match (tree.single_name(), path) {
             (Some(single), None) => Some(single.to_owned()),
             (_, Some(path)) => Some(path.clone()),
@@ -143,7 +141,7 @@ impl Service {
                 size: None,
                 content,
                 modified,
-                store,
+                contents,
             });
         };
         let entry = tree.entries.into_iter().find(|entry| entry.path == file);
@@ -156,7 +154,7 @@ impl Service {
                     size: Some(size),
                     content: Content::File(chunks),
                     modified,
-                    store,
+                    contents,
                 })
             }
             _ => Err(ApiError::NoOutputFile { name: name.to_owned(), path: file }),
@@ -175,6 +173,7 @@ impl Service {
         }
     }
 
+    /// The bytes of blobs that are in no pack: the parts of a list, or of its times.
     async fn joined(&self, blobs: &[BlobId]) -> Result<Vec<u8>, StoreError> {
         let mut bytes = Vec::new();
         for blob in blobs {
@@ -235,7 +234,7 @@ impl StoredOutput {
     /// Reads the content. `range`: a part of a file. An archive is always complete.
     pub fn read(self, range: Range<u64>) -> Download {
         match self.content {
-            Content::File(chunks) => read_parts(self.store, parts_of_file(chunks, &range).into_iter()),
+            Content::File(chunks) => read_file(&self.contents, chunks, &range),
             Content::Archive { .. } => {
                 let end = stream::iter([Ok(Bytes::from_static(&END))]);
                 self.read_members(String::new()).chain(end).boxed()
@@ -257,30 +256,41 @@ impl StoredOutput {
                 (vec![Entry { path: self.file_name, mode: 0o644, kind }], BTreeMap::new())
             }
         };
+        let chunks = self.contents.stream(entries.iter().flat_map(Entry::chunks).copied().collect());
         let parts = entries.into_iter().flat_map(move |entry| {
             let modified = times.get(&entry.path).copied().unwrap_or(self.modified);
             parts_of_entry(&entry, &prefix, modified)
         });
-        read_parts(self.store, parts)
+        read_parts(parts, chunks)
     }
 }
 
-/// Reads the parts, a few of them ahead.
-fn read_parts(store: Store, parts: impl Iterator<Item = Part> + Send + 'static) -> Download {
-    let read = move |part: Part| {
-        let store = store.clone();
-        async move {
-            match part {
-                Part::Bytes(bytes) => Ok::<_, StoreError>(bytes),
-                Part::Blob(id, range) => {
-                    let bytes = store.get(id).await?;
-                    let range = range.start.min(bytes.len())..range.end.min(bytes.len());
-                    Ok(bytes.slice(range))
-                }
+/// Reads `range` of the file with these chunks.
+fn read_file(contents: &Contents, chunks: Vec<BlobId>, range: &Range<u64>) -> Download {
+    let parts = parts_of_file(chunks, range);
+    let ids = parts.iter().filter_map(|part| match part {
+        Part::Blob(id, _) => Some(*id),
+        Part::Bytes(_) => None,
+    });
+    let chunks = contents.stream(ids.collect());
+    read_parts(parts.into_iter(), chunks)
+}
+
+/// `chunks` has the bytes of each blob among the parts.
+fn read_parts(parts: impl Iterator<Item = Part> + Send + 'static, chunks: Download) -> Download {
+    let read = stream::try_unfold((parts, chunks), |(mut parts, mut chunks)| async move {
+        let bytes = match parts.next() {
+            None => return Ok::<_, StoreError>(None),
+            Some(Part::Bytes(bytes)) => bytes,
+            Some(Part::Blob(id, range)) => {
+                let bytes =
+                    chunks.try_next().await?.ok_or_else(|| StoreError::Missing { key: id.store_key() })?;
+                bytes.slice(range.start.min(bytes.len())..range.end.min(bytes.len()))
             }
-        }
-    };
-    stream::iter(parts).map(read).buffered(READ_AHEAD).boxed()
+        };
+        Ok(Some((bytes, (parts, chunks))))
+    });
+    read.boxed()
 }
 
 /// The parts of the chunks that contain `range`.
@@ -343,6 +353,7 @@ mod tests {
     async fn output_directory_is_sent_as_an_archive() {
         let Sample { dir: _dir, store, entries, .. } = sample().await;
         let times = BTreeMap::from([("d/a".to_owned(), (7, 500_000_000))]);
+        let contents = store.contents_of(&Tree { single: false, entries: entries.clone() });
         let content = Content::Archive { entries, times };
         let output = StoredOutput {
             file_name: "x.tar".to_owned(),
@@ -350,7 +361,7 @@ mod tests {
             size: None,
             content,
             modified: (9, 0),
-            store,
+            contents,
         };
         let parts: Vec<Result<Bytes, StoreError>> = output.read(0..u64::MAX).collect().await;
         let bytes = parts.into_iter().map(|part| part.expect("read")).collect::<Vec<_>>().concat();

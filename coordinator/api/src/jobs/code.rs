@@ -5,6 +5,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use muster_job_file::{SpecCode, SpecError, SpecErrors};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::times::{Modified, NAME};
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, EntryKind, Manifest, Tree};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -13,7 +14,9 @@ use muster_model::sort::Order;
 use muster_model::values::nearest::nearest;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
+use muster_node::store::patience::{deadline, patiently};
 use muster_node::store::{Store, StoreError};
+use muster_store::Contents;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of a list of requirements that is searched for further files.
@@ -29,6 +32,14 @@ struct Files {
     times: BTreeMap<String, Modified>,
     /// By list of packages: the other files that its build reads.
     companions: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// New trees of files that are stored already.
+#[derive(Default)]
+struct DerivedTrees {
+    trees: Vec<Tree>,
+    /// Their manifests, lists and times.
+    blobs: BTreeMap<BlobId, Bytes>,
 }
 
 fn has_code(common: &TaskCommon) -> bool {
@@ -52,18 +63,48 @@ impl Service {
             .filter(|common| common.reuse.code.is_some())
             .filter_map(|common| common.process.packages.as_deref().map(str::to_owned))
             .collect();
+        let contents = self.store.contents_of(&files.tree);
         for list in lists {
-            let found = Box::pin(companions(&self.store, &files.tree, &list)).await?;
+            let found = Box::pin(companions(&contents, &files.tree, &list)).await?;
             files.companions.insert(list, found);
         }
         let mut owned = spec.clone();
         let selected = on_thread(move || add_code(&mut owned, &files).map(|b| (owned, b)));
-        let (resolved, blobs) = selected.await??;
-        if !blobs.is_empty() {
-            self.store.put_blobs(blobs.into_iter().collect()).await?;
+        let (resolved, derived) = selected.await??;
+        if !derived.trees.is_empty() {
+            Box::pin(self.store_derived(derived, &contents)).await?;
         }
         *spec = resolved;
         Ok(())
+    }
+
+    /// Stores a directory that has each of these `parts` in a folder with its number. Returns its manifest.
+    pub(super) async fn store_side_by_side(&self, parts: &[(u32, BlobId)]) -> Result<BlobId, ApiError> {
+        let (mut all, mut sources) = (Files::default(), Vec::new());
+        for (number, id) in parts {
+            let Files { tree, times, .. } = read(&self.store, Some(*id)).await?;
+            all.tree.entries.push(Entry { path: number.to_string(), mode: 0o755, kind: EntryKind::Dir });
+            for entry in &tree.entries {
+                all.tree.entries.push(Entry { path: format!("{number}/{}", entry.path), ..entry.clone() });
+            }
+            all.times.extend(times.into_iter().map(|(path, time)| (format!("{number}/{path}"), time)));
+            sources.push(tree);
+        }
+        all.tree.entries.order_by(|a, b| a.path.cmp(&b.path));
+        let mut derived = DerivedTrees::default();
+        let manifest = add_tree(&all.tree, &all, &mut derived).map_err(invalid)?;
+        let contents = self.store.contents_of_all(sources);
+        Box::pin(self.store_derived(derived, &contents)).await?;
+        Ok(manifest)
+    }
+
+    /// Stores the packs of the trees from the `contents` of their sources, and then the manifests.
+    async fn store_derived(&self, derived: DerivedTrees, contents: &Contents) -> Result<(), ApiError> {
+        let packing = self.forward.read(|state| Packing::of(state.rules()));
+        for tree in &derived.trees {
+            patiently(deadline(), || contents.store_derived(tree, packing)).await?;
+        }
+        Ok(self.store.put_blobs(derived.blobs.into_iter().collect()).await?)
     }
 
     /// Whether two workdirs have the same content. The store may have lost the old one.
@@ -91,9 +132,12 @@ fn invalid(error: BadTree) -> ApiError {
     ApiError::BadRequest(format!("invalid working directory: {error}"))
 }
 
-/// The bytes of these blobs, one after the other.
-pub(super) async fn joined(store: &Store, blobs: &[BlobId]) -> Result<Vec<u8>, ApiError> {
-    let lost = |error: StoreError| if error.is_lost() { ApiError::NoWorkdir } else { error.into() };
+fn lost(error: StoreError) -> ApiError {
+    if error.is_lost() { ApiError::NoWorkdir } else { error.into() }
+}
+
+/// The bytes of blobs that are in no pack: a manifest, the parts of its list, or of its times.
+async fn joined(store: &Store, blobs: &[BlobId]) -> Result<Vec<u8>, ApiError> {
     let mut bytes = Vec::new();
     for id in blobs {
         bytes.extend_from_slice(&store.get(*id).await.map_err(lost)?);
@@ -127,26 +171,8 @@ pub(super) async fn tree_of(store: &Store, id: BlobId) -> Result<Tree, ApiError>
     Ok(read(store, Some(id)).await?.tree)
 }
 
-/// Stores a directory that has each of these `parts` in a folder with its number. Returns its manifest.
-pub(super) async fn store_side_by_side(store: &Store, parts: &[(u32, BlobId)]) -> Result<BlobId, ApiError> {
-    let mut all = Files::default();
-    for (number, id) in parts {
-        let Files { tree, times, .. } = read(store, Some(*id)).await?;
-        all.tree.entries.push(Entry { path: number.to_string(), mode: 0o755, kind: EntryKind::Dir });
-        let moved =
-            tree.entries.into_iter().map(|entry| Entry { path: format!("{number}/{}", entry.path), ..entry });
-        all.tree.entries.extend(moved);
-        all.times.extend(times.into_iter().map(|(path, time)| (format!("{number}/{path}"), time)));
-    }
-    all.tree.entries.order_by(|a, b| a.path.cmp(&b.path));
-    let mut blobs = BTreeMap::new();
-    let manifest = add_tree(&all.tree, &all, &mut blobs).map_err(invalid)?;
-    store.put_blobs(blobs.into_iter().collect()).await?;
-    Ok(manifest)
-}
-
 /// The files of `tree` that a build of `list` reads. Without most of them it would succeed, with other packages.
-async fn companions(store: &Store, tree: &Tree, list: &str) -> Result<BTreeSet<String>, ApiError> {
+async fn companions(contents: &Contents, tree: &Tree, list: &str) -> Result<BTreeSet<String>, ApiError> {
     let mut found = BTreeSet::new();
     let Some(kind) = Kind::of(list).filter(|kind| *kind != Kind::Conda) else { return Ok(found) };
     let list = beside("", list);
@@ -169,7 +195,7 @@ async fn companions(store: &Store, tree: &Tree, list: &str) -> Result<BTreeSet<S
         }
         let is_project = path.ends_with("pyproject.toml");
         if (is_project || kind == Kind::Requirements) && tree.entries[at].size() <= LIST_BYTES_MAX {
-            let bytes = joined(store, chunks).await?;
+            let bytes = contents.joined(chunks).await.map_err(lost)?;
             let text = String::from_utf8_lossy(&bytes);
             // The settings of other tools must not change the key of a cached task.
             if is_project && !text.contains("tool.uv") {
@@ -203,10 +229,10 @@ fn beside(file: &str, name: &str) -> String {
     parts.join("/")
 }
 
-/// Sets the files of the tasks. Returns the blobs of the new trees.
-fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>, ApiError> {
+/// Sets the files of the tasks. Returns the new trees.
+fn add_code(spec: &mut JobSpec, files: &Files) -> Result<DerivedTrees, ApiError> {
     let (whole, whole_link) = (files.tree.content(), files.tree.link_outside());
-    let mut blobs = BTreeMap::new();
+    let mut derived = DerivedTrees::default();
     let mut known: BTreeMap<String, (BlobId, BlobId, Option<String>)> = BTreeMap::new();
     for number in 0..spec.commons.len() {
         let common = &spec.commons[number];
@@ -221,7 +247,7 @@ fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>
                 if !known.contains_key(&name) {
                     let part =
                         files.tree.select(&paths).map_err(|path| missing(spec, number, path, files))?;
-                    let manifest = add_tree(&part, files, &mut blobs).map_err(invalid)?;
+                    let manifest = add_tree(&part, files, &mut derived).map_err(invalid)?;
                     let link = part.link_outside().map(str::to_owned);
                     known.insert(name.clone(), (part.content(), manifest, link));
                 }
@@ -235,14 +261,15 @@ fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>
         let reuse = &mut spec.commons[number].reuse;
         (reuse.files, reuse.tree) = (Some(content), tree);
     }
-    Ok(blobs)
+    Ok(derived)
 }
 
-/// Adds the blobs of a part of the files, with their times. Returns its manifest.
-fn add_tree(part: &Tree, files: &Files, blobs: &mut BTreeMap<BlobId, Bytes>) -> Result<BlobId, BadTree> {
+/// Adds a part of the files, with their times. Returns its manifest.
+fn add_tree(part: &Tree, files: &Files, derived: &mut DerivedTrees) -> Result<BlobId, BadTree> {
+    derived.trees.push(part.clone());
     let mut add = |bytes: Vec<u8>| {
         let id = BlobId::of(&bytes);
-        blobs.insert(id, Bytes::from(bytes));
+        derived.blobs.insert(id, Bytes::from(bytes));
         id
     };
     let times: Vec<_> = part.entries.iter().map(|entry| files.times.get(&entry.path).copied()).collect();

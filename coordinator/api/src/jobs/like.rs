@@ -2,7 +2,6 @@
 //! another task. What the new job states itself stays. It never gets the other's outputs, publications or
 //! checkpoint folder, so that a shell cannot change that job's results.
 
-use super::code::store_side_by_side;
 use super::enter::check_owner;
 use super::rerun::refused;
 use crate::service::Service;
@@ -113,7 +112,7 @@ impl Service {
         }
         match order.manifests.as_slice() {
             [(_, only)] if !order.from_array => Ok(Some(*only)),
-            parts => store_side_by_side(&self.store, parts).await.map(Some),
+            parts => self.store_side_by_side(parts).await.map(Some),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The record of a job's shipped files, and what differs between the files of two jobs.
 
-use super::code::{joined, tree_of};
+use super::code::tree_of;
 use crate::service::Service;
 use muster_job_file::{Format, JobFile, parse};
 use muster_model::artifacts::blob::BlobId;
@@ -16,6 +16,7 @@ use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::store::Store;
 use muster_state::State;
+use muster_store::Contents;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limits of the search for an edited job file: the number of changed files that are read, and their size.
@@ -90,6 +91,7 @@ impl Service {
         else {
             return Ok(None);
         };
+        let contents = self.store.contents_of_all([&first, &now]);
         let first = files(&first);
         let now = files(&now);
         let changed = first.iter().filter_map(|(path, old)| {
@@ -98,9 +100,9 @@ impl Service {
         });
         let changed: Vec<_> = changed.take(CANDIDATES_MAX).collect();
         for (old, new, format) in changed {
-            let Some(was) = job_file(&self.store, old, format).await? else { continue };
+            let Some(was) = job_file(&contents, old, format).await? else { continue };
             let has_its_tasks = was.tasks.0.iter().all(|(name, _)| spec.find(name).is_some());
-            if has_its_tasks && job_file(&self.store, new, format).await? != Some(was) {
+            if has_its_tasks && job_file(&contents, new, format).await? != Some(was) {
                 return Ok(Some(old.path.clone()));
             }
         }
@@ -126,10 +128,10 @@ fn files(tree: &Tree) -> BTreeMap<&str, &Entry> {
 }
 
 /// `None` if the entry is no valid job file, or if the store has lost it.
-async fn job_file(store: &Store, entry: &Entry, format: Format) -> Result<Option<JobFile>, ApiError> {
+async fn job_file(contents: &Contents, entry: &Entry, format: Format) -> Result<Option<JobFile>, ApiError> {
     let EntryKind::File { size: ..=JOB_FILE_BYTES_MAX, chunks } = &entry.kind else { return Ok(None) };
-    let bytes = match joined(store, chunks).await {
-        Err(ApiError::NoWorkdir) => return Ok(None),
+    let bytes = match contents.joined(chunks).await {
+        Err(error) if error.is_lost() => return Ok(None),
         read => read?,
     };
     Ok(on_thread(move || parse(&bytes, format, "job").ok()).await?)

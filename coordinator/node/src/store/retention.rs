@@ -18,9 +18,10 @@ use crate::store::pruned_logs::{PrunedLogs, Pruner};
 use crate::store::references::{manifests, of_spec};
 use crate::store::removed_jobs::{self, CHECKPOINTS};
 use crate::store::{Store, StoreError, past_jobs};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use muster_documents::{StoreKindDoc, StorePruneDoc};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::{PackLayout, Packing, TreeObjects};
 use muster_model::artifacts::tree::{Manifest, Tree};
 use muster_model::ids::JobId;
 use muster_model::jobs::log_parts::whole_key;
@@ -305,7 +306,7 @@ async fn still_old(store: &Store, blobs: &[Listed], limit: SystemTime) -> Result
     Ok(old)
 }
 
-/// The blobs that manifests refer to.
+/// The blobs and packs that manifests refer to.
 #[derive(Debug, Default)]
 struct Kept {
     read: BTreeSet<BlobId>,
@@ -319,8 +320,11 @@ impl Kept {
         let new: Vec<BlobId> = manifests.difference(&self.read).copied().collect();
         let reads: Vec<_> = new.iter().map(|id| content(store, *id)).collect();
         let mut reads = futures::stream::iter(reads).buffer_unordered(AT_ONCE);
-        while let Some(blobs) = reads.next().await {
-            self.blobs.extend(blobs?.iter().map(start));
+        while let Some(objects) = reads.next().await {
+            // A reader takes the blobs where a pack does not exist, so both forms stay.
+            let objects = objects?;
+            let packed = objects.packs.iter().flat_map(PackLayout::members).map(|(id, _)| id);
+            self.blobs.extend(objects.ids().chain(packed).map(|id| start(&id)));
         }
         self.read.extend(new);
         Ok(())
@@ -336,19 +340,19 @@ fn start(id: &BlobId) -> [u8; 8] {
     std::array::from_fn(|i| id.0[i])
 }
 
-/// The manifest `id` and all blobs that it names. Those of a lost manifest cannot be used any more.
-async fn content(store: &Store, id: BlobId) -> Result<Vec<BlobId>, StoreError> {
+/// The manifest `id` and all objects of its tree. Those of a lost manifest cannot be used any more.
+async fn content(store: &Store, id: BlobId) -> Result<TreeObjects, StoreError> {
     let unreadable = |reason: String| StoreError::Damaged {
         key: id.store_key(),
         reason: format!("no manifest: {reason}"),
     };
-    let mut all = vec![id];
+    let mut all = TreeObjects { packs: Vec::new(), singles: BTreeSet::from([id]) };
     let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(all) };
     let tree = match Manifest::decode(&bytes).map_err(|error| unreadable(error.to_string()))? {
         Manifest::Whole(tree) => tree,
         Manifest::Parts(parts) => {
             // A missing part is among the blobs, so that the tree does not look complete.
-            all.extend(&parts);
+            all.singles.extend(&parts);
             let mut list = Vec::new();
             for part in &parts {
                 let Some(bytes) = unless_lost(store.get(*part).await)? else { return Ok(all) };
@@ -357,20 +361,23 @@ async fn content(store: &Store, id: BlobId) -> Result<Vec<BlobId>, StoreError> {
             Tree::decode(&list).map_err(|error| unreadable(error.to_string()))?
         }
     };
-    all.extend(tree.chunks());
-    Ok(all)
+    let mut objects = tree.objects(Packing::Packs);
+    objects.singles.append(&mut all.singles);
+    Ok(objects)
 }
 
-/// Whether all blobs of a tree exist. Renews old ones, so that a run that is in progress spares them. In a
-/// bucket, that is not possible.
-///
-/// # Errors
-/// An error of the store, or an unreadable manifest.
-pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
-    let blobs = content(store, manifest).await?;
-    let look =
-        |id: BlobId| async move { Ok::<_, StoreError>(store.reuse(id).await? || store.exists(id).await?) };
-    let looks: Vec<_> = blobs.into_iter().map(look).collect();
+/// Whether each object passes `has`. In place of a pack, all its contents can pass as blobs.
+async fn has_all<F>(objects: TreeObjects, has: impl Fn(BlobId) -> F) -> Result<bool, StoreError>
+where
+    F: Future<Output = Result<bool, StoreError>>,
+{
+    let TreeObjects { packs, mut singles } = objects;
+    let looks: Vec<F> = packs.iter().map(PackLayout::id).map(&has).collect();
+    let found: Vec<bool> = futures::stream::iter(looks).buffered(AT_ONCE).try_collect().await?;
+    for (pack, _) in packs.iter().zip(found).filter(|(_, exists)| !exists) {
+        singles.extend(pack.members().map(|(id, _)| id));
+    }
+    let looks: Vec<F> = singles.into_iter().map(has).collect();
     let mut looks = futures::stream::iter(looks).buffer_unordered(AT_ONCE);
     while let Some(found) = looks.next().await {
         if !found? {
@@ -380,7 +387,18 @@ pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreE
     Ok(true)
 }
 
-/// Renews all blobs of a tree, also in a bucket, where old ones are written again. False if one is missing.
+/// Whether all objects of a tree exist. Renews old ones, so that a run that is in progress spares them. In a
+/// bucket, that is not possible.
+///
+/// # Errors
+/// An error of the store, or an unreadable manifest.
+pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
+    let look =
+        |id: BlobId| async move { Ok::<_, StoreError>(store.reuse(id).await? || store.exists(id).await?) };
+    has_all(content(store, manifest).await?, look).await
+}
+
+/// Renews all objects of a tree, also in a bucket, where old ones are written again. False if one is missing.
 ///
 /// # Errors
 /// An error of the store, or an unreadable manifest.
@@ -392,14 +410,7 @@ pub async fn renew(store: &Store, manifest: BlobId) -> Result<bool, StoreError> 
         let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(false) };
         store.put_at(&id.store_key(), bytes).await.map(|()| true)
     };
-    let all: Vec<_> = content(store, manifest).await?.into_iter().map(one).collect();
-    let mut all = futures::stream::iter(all).buffer_unordered(AT_ONCE);
-    while let Some(found) = all.next().await {
-        if !found? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    has_all(content(store, manifest).await?, one).await
 }
 
 fn unless_lost<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
@@ -633,6 +644,44 @@ mod tests {
         // A run that was interrupted leaves a manifest without its files.
         rig.store.delete([file.store_key()]).await.expect("deleted");
         assert!(!is_complete(&rig.store, workdir).await.expect("read"));
+    }
+
+    #[tokio::test]
+    async fn retention_keeps_packs_and_blobs_of_a_needed_tree_and_frees_the_others() {
+        let rig = Rig::new();
+        let files = [rig.blob("a", 100).await, rig.blob("b", 100).await];
+        let entry = |(path, id): (&str, BlobId)| Entry {
+            path: path.to_owned(),
+            mode: 0o644,
+            kind: EntryKind::File { size: 1, chunks: vec![id] },
+        };
+        let tree = Tree { single: false, entries: ["a", "b"].into_iter().zip(files).map(entry).collect() };
+        let manifest = rig.store.put(tree.encode().expect("a tree").into()).await.expect("put");
+        assert!(is_complete(&rig.store, manifest).await.expect("read"), "a release has stored it");
+
+        let pack = tree.packs().remove(0);
+        let bytes = pack.encode(|id| Ok::<_, StoreError>(if id == files[0] { "a" } else { "b" }));
+        rig.store.put_at(&pack.id().store_key(), bytes.expect("a pack").into()).await.expect("put");
+        let all = [files[0], files[1], pack.id()];
+        let prune_old = async |manifests: &[BlobId]| {
+            for id in all {
+                if let Ok(file) = File::open(rig.dir.path().join(id.store_key())) {
+                    file.set_modified(SystemTime::now() - DAY * 100).expect("age");
+                }
+            }
+            let look = |_| Needed { manifests: manifests.iter().copied().collect(), ..Needed::default() };
+            let done = prune(&rig.store, &no_history(), Pruner::Setting, DAY * 90, false, look).await;
+            done.expect("pruned").kinds[0].objects
+        };
+        assert_eq!(prune_old(&[manifest]).await, 0);
+
+        rig.store.delete(files.map(|id| id.store_key())).await.expect("deleted");
+        assert!(renew(&rig.store, manifest).await.expect("read"));
+        let renewed = rig.store.look_at(&pack.id().store_key()).await.expect("read").expect("the pack");
+        assert!(renewed.modified > SystemTime::now() - DAY);
+
+        assert_eq!(prune_old(&[]).await, 1);
+        assert!(!is_complete(&rig.store, manifest).await.expect("read"));
     }
 
     #[tokio::test]

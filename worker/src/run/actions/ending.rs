@@ -12,6 +12,7 @@ use crate::run::attempt::{Phase, outcome};
 use crate::shim::client::{Exit, LaunchFailure};
 use crate::training::rank_failure;
 use muster_agent::Input;
+use muster_blobs::Packing;
 use muster_failpoint::{Point, pass};
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
@@ -184,7 +185,8 @@ impl ActionRunner {
             held,
         };
         let saved = checkpoint::last_of(local, exit);
-        let (store, uploads) = (self.store.clone(), self.uploads.clone());
+        let packing = if local.more.packs_files { Packing::Packs } else { Packing::Single };
+        let (store, uploads) = (self.store.with_packing(packing), self.uploads.clone());
         supervise::spawn_vital(
             "attempt_end",
             storing::store(

@@ -1,7 +1,7 @@
 //! Copies a stored output to a readable name in the object store, for programs that read the bucket
 //! themselves. Muster neither reads nor deletes these copies.
 
-use super::{OutputName, parts_of_file, read_parts};
+use super::{OutputName, read_file};
 use crate::access::rights;
 use crate::jobs::workdir::Input;
 use crate::service::Service;
@@ -16,6 +16,7 @@ use muster_node::error::ApiError;
 use muster_node::store::usage::PUBLISHED;
 use muster_node::store::{Store, StoreError};
 use muster_security::access::call;
+use muster_store::Contents;
 use std::io;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -56,6 +57,7 @@ impl Service {
         let accepted = self.accepted(wanted).await?;
         let tree = self.tree(accepted.manifest).await.map_err(lost)?;
         let single = tree.single_name().map(str::to_owned);
+        let contents = self.store.contents_of(&tree);
         let (entries, _) = self.dated(tree).await.map_err(lost)?;
         let name = to.unwrap_or_else(|| default_name(&accepted.job_name, wanted, single.as_deref()));
         let key = format!("{PUBLISHED}/{name}");
@@ -68,7 +70,7 @@ impl Service {
         self.forward.one(claim).await?;
         let files = files(entries, single.is_some(), &key);
         let (count, size) = (files.len() as u64, files.iter().map(|(_, size, _)| *size).sum::<u64>());
-        copy(&self.store, files).await.map_err(lost)?;
+        copy(&self.store, &contents, files).await.map_err(lost)?;
         Ok(Published { url: self.store.address_of(&key), files: count, size })
     }
 
@@ -135,10 +137,9 @@ fn files(entries: Vec<Entry>, is_single: bool, key: &str) -> Vec<FileCopy> {
     entries.into_iter().filter_map(file).collect()
 }
 
-async fn copy(store: &Store, files: Vec<FileCopy>) -> Result<(), StoreError> {
+async fn copy(store: &Store, contents: &Contents, files: Vec<FileCopy>) -> Result<(), StoreError> {
     let copy = |(key, size, chunks): FileCopy| async move {
-        let parts = parts_of_file(chunks, &(0..size)).into_iter();
-        let content = read_parts(store.clone(), parts).map(|part| part.map_err(io::Error::other));
+        let content = read_file(contents, chunks, &(0..size)).map(|part| part.map_err(io::Error::other));
         store.put_from(&key, Input::new(content.boxed(), Handle::current()), size).await.map(drop)
     };
     let copies: Vec<_> = files.into_iter().map(copy).collect();
@@ -149,6 +150,7 @@ async fn copy(store: &Store, files: Vec<FileCopy>) -> Result<(), StoreError> {
 mod tests {
     use super::*;
     use crate::artifacts::outputs::sample::{Sample, file, sample};
+    use muster_model::artifacts::tree::Tree;
 
     #[test]
     fn published_name_is_readable_and_stays_in_its_folder() {
@@ -174,8 +176,11 @@ mod tests {
     #[tokio::test]
     async fn published_files_have_the_content_of_the_output() {
         let Sample { dir, store, hello, entries } = sample().await;
-        copy(&store, files(entries, false, "published/x")).await.expect("copied");
-        copy(&store, files(vec![file("a", 5, vec![hello])], true, "published/y")).await.expect("copied");
+        let contents = store.contents_of(&Tree { single: false, entries: entries.clone() });
+        copy(&store, &contents, files(entries, false, "published/x")).await.expect("copied");
+        copy(&store, &contents, files(vec![file("a", 5, vec![hello])], true, "published/y"))
+            .await
+            .expect("copied");
         let found = store.list("published").await.expect("a list");
         let expected = [("published/x/d/a", 5), ("published/x/empty", 0), ("published/y", 5)];
         assert_eq!(found, expected.map(|(key, size)| (key.to_owned(), size)));
@@ -193,7 +198,7 @@ mod tests {
         }
 
         let lost = vec![("published/z".to_owned(), 5, vec![BlobId::of(b"other")])];
-        assert!(copy(&store, lost).await.expect_err("no such blob").is_lost());
+        assert!(copy(&store, &contents, lost).await.expect_err("no such blob").is_lost());
         assert!(!dir.path().join("published/z").exists());
     }
 }

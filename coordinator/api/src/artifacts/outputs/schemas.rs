@@ -91,7 +91,9 @@ impl Service {
                 Some((own, EntryKind::File { size, .. })) if *own == path && *size > FILE_BYTES => {
                     return Ok(Some(format!("{path} is larger than 4 MiB, the maximum size of a schema")));
                 }
-                Some((own, EntryKind::File { chunks, .. })) if *own == path => self.joined(chunks).await?,
+                Some((own, EntryKind::File { chunks, .. })) if *own == path => {
+                    self.store.contents_of(tree).joined(chunks).await?
+                }
                 // Only the client and the worker know where a link leads.
                 Some((_, EntryKind::Symlink { .. })) => return Ok(None),
                 _ => {
