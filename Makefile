@@ -6,8 +6,8 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade long full counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files site)
-.PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants sim-saves model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-serving docs clean
+SUITES := $(addprefix test-,upgrade long full edits counts wheel packages dist gpu real resume growth faults faults-repeated torchft tune loop docs clients serving slurm ui ansible machines aws-guide machine-files site)
+.PHONY: help setup build wheel package profile dist publish demo quick mutants test test-system test-all $(SUITES) sim sim-plants sim-saves model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-resume bench-saves bench-edits bench-serving docs clean
 
 DAILY := demo quick test check fix mutants
 DESCRIPTIONS := sed -n 's/^\([a-z-]*\):.*\#\# /  \1\t/p' Makefile | expand -t 24
@@ -74,6 +74,10 @@ test-long: setup ## run the Rust tests that compute too long for the gate; do so
 test-full: $(OPTIMISED) ## run the long versions of the Rust tests, with optimisation
 	@seed=$$(date +%s); echo "property tests: PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:=$$seed}"; \
 		PROPTEST_RNG_SEED=$$PROPTEST_RNG_SEED MUSTER_SCALE=full scripts/suites/test-rust.sh --release
+
+test-edits: setup ## submit 2,000 generated edits, and check the files of each job; SEED is random by default, and printed
+	@MUSTER_SCALE=full $(if $(SEED),MUSTER_EDITS_SEED=$(SEED)) \
+		scripts/suites/test-rust.sh --selected --workspace --test cluster artifacts::edits:: -- --nocapture
 
 test-counts: $(OPTIMISED) ## compare the system calls, bytes and allocations of one task with their budget
 	@scripts/count-tools.sh
@@ -207,6 +211,9 @@ bench-resume: $(OPTIMISED) ## time commits and resumes of 2 GiB beside cp and rc
 
 bench-saves: $(OPTIMISED) ## measure how much checkpoint.dir delays a program with saves of 2 GiB; takes 25 minutes
 	@bench/saves.py $(ARGS)
+
+bench-edits: $(OPTIMISED) ## time the way from an edit to running code, inputs and small files, beside rsync, cp and rclone
+	@bench/edits.py $(ARGS)
 
 bench-serving: build ## compare the gateway with nginx, and count failed requests during faults; needs wrk and nginx
 	@bench/serving/compare.py

@@ -3,6 +3,7 @@
 
 It relays bytes without reading them, so a request begins when a client sends after an answer. Above `--requests` at
 once it answers `SlowDown`, and `--cut` closes that share of the connections in the middle of a request.
+`--requests-log` gets the first line of each request.
 """
 
 from __future__ import annotations
@@ -29,6 +30,12 @@ class Link:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
         self.turns = threading.Semaphore(options.requests)
+
+    def note_request(self, client: socket.socket) -> None:
+        # A client that closes its connection has sent no request.
+        if self.options.requests_log and (head := client.recv(1024, socket.MSG_PEEK)):
+            with open(self.options.requests_log, "ab") as log:
+                log.write(head.partition(b"\r")[0] + b"\n")
 
     def serve(self, client: socket.socket) -> None:
         with client, socket.create_connection(("127.0.0.1", self.options.to)) as server, contextlib.suppress(OSError):
@@ -83,6 +90,7 @@ class Relay:
         return self.forward(self.client, self.server)
 
     def begin(self) -> bool:
+        self.link.note_request(self.client)
         self.has_turn = self.has_turn or self.link.turns.acquire(blocking=False)
         if not self.has_turn:
             self.client.sendall(SLOW_DOWN + SLOW_DOWN_BODY)
@@ -123,6 +131,7 @@ def main() -> None:
     parser.add_argument("--first-byte", type=float, default=0.03, help="seconds")
     parser.add_argument("--requests", type=int, default=100_000)
     parser.add_argument("--cut", type=float, default=0)
+    parser.add_argument("--requests-log", metavar="FILE")
     options = parser.parse_args()
     link = Link(options)
     with socket.create_server(("127.0.0.1", options.port), backlog=1024) as listener:

@@ -36,6 +36,8 @@ from resume_cluster import (
     LIMIT,
     ROOT,
     Cluster,
+    cluster_folder,
+    forget_settings,
     install_peers,
     muster,
     released_program,
@@ -99,7 +101,7 @@ def floor(cluster: Cluster, mib: int, files: int, is_round_trip: bool = False) -
 
 
 def limit_for(files: int, usual: float) -> float:
-    """Small files have no fixed limit, because their floor depends on the file system. `--pairs` judges them."""
+    """Small files have no fixed limit, because their floor depends on the file system. edits.py judges them."""
     return math.inf if files == SMALL_FILES else usual
 
 
@@ -266,9 +268,7 @@ def arguments() -> argparse.Namespace:
 
 def run(args: argparse.Namespace, store: str, measure: str) -> list[Figure]:
     with contextlib.ExitStack() as stack:
-        top = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=args.dir.resolve(), ignore_cleanup_errors=True)))
-        # Tasks run as other users.
-        top.chmod(0o755)
+        top = stack.enter_context(cluster_folder(args.dir))
         return list(MEASURES[measure](Cluster(stack, top, store), args.mib))
 
 
@@ -300,10 +300,7 @@ def main() -> None:
 
 
 def measure_all(args: argparse.Namespace, programs: dict[str, str]) -> None:
-    for name in [name for name in os.environ if name.startswith(("MUSTER_", "AWS_"))]:
-        del os.environ[name]
-    os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test")
-    os.environ.update(no_proxy="127.0.0.1", NO_PROXY="127.0.0.1")
+    forget_settings()
     print_machine(args.dir)
     rows: dict[str, dict[str, list[Figure]]] = {name: defaultdict(list) for name in programs}
     for number, store in itertools.product(range(args.runs), args.stores):

@@ -1,9 +1,11 @@
-"""A cluster on loopback for the benchmarks of checkpoints, with its store and the floor of that store."""
+"""A cluster on loopback for the benchmarks of checkpoints and edits, with its store and the floor of that store."""
 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import pwd
 import shutil
 import signal
 import socket
@@ -19,6 +21,16 @@ ROOT = Path(__file__).resolve().parent.parent
 BINARY = str(Path(os.environ.get("MUSTER_BIN", ROOT / "target/release/muster")).resolve())
 PEERS = Path(os.environ.get("MUSTER_CACHE", Path.home() / ".cache/muster"), "bench-peers")
 LIMIT = 600  # seconds for one step
+# In the folder of a cluster with the store `counted`.
+REQUESTS_LOG = "requests.log"
+
+
+def forget_settings() -> None:
+    """Removes the user's settings from the environment, and sets the keys of the test servers."""
+    for name in [name for name in os.environ if name.startswith(("MUSTER_", "AWS_"))]:
+        del os.environ[name]
+    os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test")
+    os.environ.update(no_proxy="127.0.0.1", NO_PROXY="127.0.0.1")
 
 
 def muster(*words: str) -> str:
@@ -40,14 +52,18 @@ def free_port() -> int:
         return int(server.getsockname()[1])
 
 
-def signal_tree(pid: int, number: int) -> None:
-    """Kills a process, and signals all below it. The shim of a worker would outlive it."""
+def process_tree(pid: int) -> list[int]:
     tree = [pid]
     for parent in tree:
         with contextlib.suppress(OSError):
             lists = Path(f"/proc/{parent}/task").glob("*/children")
             tree.extend(int(child) for file in lists for child in file.read_text().split())
-    for one in tree:
+    return tree
+
+
+def signal_tree(pid: int, number: int) -> None:
+    """Kills a process, and signals all below it. The shim of a worker would outlive it."""
+    for one in process_tree(pid):
         with contextlib.suppress(ProcessLookupError):
             os.kill(one, signal.SIGKILL if one == pid else number)
 
@@ -191,11 +207,21 @@ def open_store(stack: contextlib.ExitStack, top: Path, name: str) -> DirectorySt
         return DirectoryStore(top)
     if name == "s3":
         return SeaweedStore(stack, top)
+    if name == "counted":
+        return LimitedStore(stack, top, ["--requests-log", f"{top}/{REQUESTS_LOG}"])
     return LimitedStore(stack, top, ["--requests", "24", "--cut", "0.05"] if name == "faulty" else [])
 
 
+@contextlib.contextmanager
+def cluster_folder(parent: Path) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(dir=parent.resolve(), ignore_cleanup_errors=True) as top:
+        # Tasks run as other users.
+        Path(top).chmod(0o755)
+        yield Path(top)
+
+
 class Cluster:
-    """One member. Its workers have the default isolation, and one CPU each."""
+    """One member. Its workers have the default isolation."""
 
     def __init__(self, stack: contextlib.ExitStack, top: Path, store: str) -> None:
         self.stack = stack
@@ -206,16 +232,20 @@ class Cluster:
         self.store = open_store(stack, top, store)
         # Only now, because the store takes free ports too.
         self.address = f"127.0.0.1:{free_port()}"
+        self.start()
+
+    def start(self) -> None:
+        top = self.top
         member = ["--data-dir", f"{top}/c", "--listen", self.address, "--store-url", self.store.url, "--bootstrap"]
-        stack.enter_context(daemon(BINARY, "coordinator", *member, log=top / "c.log"))
+        self.stack.enter_context(daemon(BINARY, "coordinator", *member, log=top / "c.log"))
         until("the member", lambda: (top / "c/join-token").exists() and any((top / "config").iterdir()))
 
-    def add_workers(self, count: int) -> list[str]:
+    def add_workers(self, count: int, cpus: int = 1) -> list[str]:
         names = [f"w{len(self.pids) + number:02}" for number in range(count)]
         for name in names:
             self.metrics.append(f"127.0.0.1:{free_port()}")
             options = ["--join", self.address, "--join-token-file", f"{self.top}/c/join-token", "--name", name]
-            options += ["--data-dir", f"{self.top}/{name}", "--cpus", "1", "--notice-sources", ""]
+            options += ["--data-dir", f"{self.top}/{name}", "--cpus", str(cpus), "--notice-sources", ""]
             options += ["--metrics-listen", self.metrics[-1]]
             self.pids[name] = self.stack.enter_context(daemon(BINARY, "worker", *options, log=self.top / f"{name}.log"))
         until("the workers", lambda: set(names) <= set(muster("workers").split()), 120)
@@ -234,3 +264,40 @@ class Cluster:
                 lines = page.read().decode().splitlines()
             total += sum(float(line.split()[-1]) for line in lines if line.startswith(series))
         return total
+
+    def written(self) -> int:
+        """The bytes that all workers and their tasks have written to files."""
+        total = 0
+        for pid in {pid for worker in self.pids.values() for pid in process_tree(worker)}:
+            # The parent of a process that has ended gets its count.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                total += int(Path(f"/proc/{pid}/io").read_text().partition("\nwrite_bytes:")[2].split()[0])
+        return total
+
+
+class DevCluster(Cluster):
+    """`muster dev`, which starts with its workers. Its own store is a directory beside that of the floor."""
+
+    def __init__(self, stack: contextlib.ExitStack, top: Path, user: str | None = None) -> None:
+        """`user`: the account that runs it, if not this one. That needs root."""
+        self.user = user
+        super().__init__(stack, top, "directory")
+
+    def start(self) -> None:
+        pass
+
+    def add_workers(self, count: int, cpus: int | None = None) -> list[str]:
+        assert not self.pids, "`muster dev` cannot add workers"
+        launcher = []
+        if self.user:
+            account = pwd.getpwnam(self.user)
+            os.chown(self.top, account.pw_uid, account.pw_gid)
+            launcher = ["setpriv", f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--clear-groups"]
+            launcher += ["env", f"--chdir={self.top}", f"HOME={self.top}"]
+        options = ["--data-dir", f"{self.top}/d", "--listen", self.address, "--notice-sources", ""]
+        options += ["--workers", str(count), *(["--cpus", str(cpus)] if cpus else [])]
+        pid = self.stack.enter_context(daemon(*launcher, BINARY, "dev", *options, log=self.top / "dev.log"))
+        # Without the configuration that `muster dev` writes, a command would ask the default address.
+        until("the workers", lambda: any((self.top / "config").iterdir()) and muster("workers").count("ready") >= count)
+        self.pids = {worker["name"]: pid for worker in json.loads(muster("workers", "--output", "json"))["workers"]}
+        return list(self.pids)

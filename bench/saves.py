@@ -23,7 +23,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from resume_cluster import BINARY, LIMIT, ROOT, daemon, free_port, muster, until
+from resume_cluster import BINARY, LIMIT, ROOT, DevCluster, cluster_folder, muster
 from saves_program import GAP_SECONDS, MIB, SAVE, Report, Settings, block
 
 PROGRAM = Path(__file__).resolve().with_name("saves_program.py")
@@ -40,13 +40,10 @@ class Run(NamedTuple):
 @contextlib.contextmanager
 def cluster(parent: Path) -> Iterator[Path]:
     """Runs one member and one worker, and yields their temporary directory."""
-    with tempfile.TemporaryDirectory(dir=parent, ignore_cleanup_errors=True) as top:
-        os.environ["MUSTER_CONFIG_DIR"] = f"{top}/config"
-        options = ["--data-dir", f"{top}/d", "--listen", f"127.0.0.1:{free_port()}", "--notice-sources", ""]
-        with daemon(BINARY, "dev", "--workers", "1", *options):
-            # Without the configuration that `muster dev` writes, a command would ask the default address.
-            until("the worker", lambda: any(Path(top, "config").iterdir()) and "ready" in muster("workers"))
-            yield Path(top)
+    with contextlib.ExitStack() as stack:
+        top = stack.enter_context(cluster_folder(parent))
+        DevCluster(stack, top).add_workers(1)
+        yield top
 
 
 def run(parent: Path, settings: Settings, has_checkpoint: bool) -> Run:
