@@ -217,7 +217,11 @@ impl OutputName {
     /// The error for content that cannot be read. Old outputs can be deleted from the store.
     #[must_use]
     pub fn lost(&self, error: StoreError) -> ApiError {
-        if error.is_lost() { self.missing("it is no longer in the store") } else { error.into() }
+        if error.is_lost() {
+            self.missing(&format!("it is no longer in the store: {error}"))
+        } else {
+            error.into()
+        }
     }
 }
 

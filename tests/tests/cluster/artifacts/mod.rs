@@ -7,6 +7,7 @@ pub mod contracts;
 pub mod flaws;
 mod job_outputs;
 mod outside;
+mod packs;
 pub mod store;
 mod undeclared;
 mod working_directory;
