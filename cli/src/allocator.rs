@@ -41,13 +41,10 @@ pub fn for_daemon() {
 /// Source: mallopt(3).
 #[cfg(target_env = "gnu")]
 fn return_memory() {
-    for (parameter, value) in
-        [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 1 << 20), (libc::M_ARENA_MAX, 2)]
-    {
-        // SAFETY: called before the daemon's first thread; mallopt takes plain numbers and cannot
-        // fail harmfully.
-        let _ = unsafe { libc::mallopt(parameter, value) };
-    }
+    muster_store::reused_memory::return_large_blocks();
+    // SAFETY: called before the daemon's first thread; mallopt takes plain numbers and cannot
+    // fail harmfully.
+    let _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, 2) };
 }
 
 #[cfg(not(target_env = "gnu"))]

@@ -19,6 +19,9 @@ use tonic::{Request, Status};
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Maximum size of a member's reply, bytes. Some name each worker, or each rank of many gangs.
 pub const REPLY_BYTES_MAX: usize = 256 << 20;
+/// The largest frame of an answer, bytes. Each frame costs both sides a system call, so a GiB takes about twice the
+/// processor time with the default of 16 KiB. From 128 KiB, a daemon would map new pages for each one.
+const FRAME_BYTES: u32 = 112 << 10;
 /// Maximum number of concurrent HTTP/2 streams on one connection.
 pub const STREAMS_MAX: u32 = 4096;
 /// Idle time before a ping, and time limit for its answer. Without it, a broken connection would
@@ -228,6 +231,7 @@ fn endpoint(address: &str, tls: Option<&Tls>, windows: Windows) -> Result<Dialer
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true)
+        .max_frame_size(FRAME_BYTES)
         .initial_stream_window_size(windows.stream)
         .initial_connection_window_size(windows.connection);
     // Other files may be created later, and are not needed on loopback.

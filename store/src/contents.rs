@@ -3,6 +3,7 @@
 
 use crate::limits::{BLOBS_AT_ONCE, FETCH_TRIES, REQUESTS_MAX};
 use crate::open::Backend;
+use crate::reused_memory::ReusedMemory;
 use crate::{Load, Store, StoreError};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -193,7 +194,9 @@ impl Contents {
     /// verify up to about 16 MiB ahead. An error ends the stream.
     pub fn stream(&self, ids: Vec<BlobId>) -> BoxStream<'static, Result<Bytes, StoreError>> {
         let contents = self.clone();
+        let memory = ReusedMemory::for_transfer(ids.iter().map(|id| self.size(*id)).sum());
         let read = move |window: Vec<BlobId>| {
+            let _lives_with_the_stream = &memory;
             let key = window[0].store_key();
             let task = AbortOnDropHandle::new(tokio::spawn(contents.clone().in_order(window)));
             task.unwrap_or_else(move |error| Err(StoreError::unreachable(&key, error.to_string())))

@@ -11,7 +11,9 @@
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
 //! many · `disk` one sync for many · `reuse` blobs that exist · `digest`, `segments` hashes of files · `pace` parallel requests and their memory ·
 //! `foreign`, `outside` inputs of users · `target` a file that appears atomically · `calls` metrics · `error` ·
-//! `contents` the files of trees, in packs or as blobs · `stoppable` blocking work that ends with its caller · `limits` all constants.
+//! `contents` the files of trees, in packs or as blobs · `reused_memory` the heap during large transfers ·
+//! `spool` small files of an upload that wait for their packs ·
+//! `stoppable` blocking work that ends with its caller · `limits` all constants.
 //!
 //! Out of scope: the keys and their meaning; failpoints, which each user of the store has itself.
 
@@ -36,7 +38,9 @@ mod parallel;
 mod payload;
 mod private;
 mod reuse;
+pub mod reused_memory;
 mod segments;
+mod spool;
 mod staged;
 pub mod stoppable;
 mod store;
@@ -53,4 +57,5 @@ pub use listing::Listed;
 pub use marker::{Marker, expect_marker, inherit_store};
 pub use pace::{Load, Precedence};
 pub use private::others_can_enter;
+pub use spool::Spool;
 pub use store::Store;

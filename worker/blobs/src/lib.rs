@@ -24,6 +24,7 @@ mod retry;
 mod select;
 mod shipped;
 mod store;
+mod streamed;
 #[cfg(test)]
 mod test_dir;
 pub mod times;

@@ -45,27 +45,19 @@ pub async fn unpack_part(tree: &Tree, part: &Tree, to: &Path, store: &Store) -> 
     temporary.keep_as(to)
 }
 
-/// As [`unpack`], with the chunks of all files from `next`, in the order of the entries. A single file
-/// becomes `to` itself, and replaces a file there. Blocks.
+/// As [`unpack`], with the `chunks` of all files in the order of the entries. A single file becomes `to` itself, and
+/// replaces a file there. Blocks.
 ///
 /// # Errors
-/// That of `next`, or an error of the file system.
+/// [`BlobError::Stopped`] if the chunks end early, or an error of the file system.
 pub fn unpack_from(
     tree: &Tree,
     to: &Path,
-    mut next: impl FnMut() -> Result<Bytes, BlobError>,
+    chunks: impl Iterator<Item = Bytes> + Send,
 ) -> Result<(), BlobError> {
     let temporary = Temporary::beside(to)?;
     make_dirs(tree, &temporary.0)?;
-    for entry in &tree.entries {
-        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
-        let path = temporary.0.join(on_disk(&entry.path));
-        let mut file = create(&path)?;
-        for _ in chunks {
-            file.write_all(&next()?).map_err(BlobError::file("write", &path))?;
-        }
-        set_mode(&path, entry.mode)?;
-    }
+    crate::streamed::write_files(tree, &temporary.0, chunks)?;
     if let Some(name) = tree.single_name() {
         return std::fs::rename(temporary.0.join(on_disk(name)), to).map_err(BlobError::file("write", to));
     }
@@ -221,7 +213,7 @@ pub(crate) fn copy(
     temporary.keep_as(to)
 }
 
-fn create(path: &Path) -> Result<File, BlobError> {
+pub(crate) fn create(path: &Path) -> Result<File, BlobError> {
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create_new(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
     options.open(path).map_err(BlobError::file("write", path))

@@ -17,15 +17,19 @@ use muster_client::{Client, is_transient};
 use muster_documents::ArtifactDoc;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::on_disk;
-use muster_model::artifacts::tree::{EntryKind, Manifest, Tree};
+use muster_model::artifacts::tree::{Entry, EntryKind, Manifest, Tree};
 use muster_proto::api::{ArtifactRequest, Blob, DownloadArtifactRequest};
+use muster_store::reused_memory::ReusedMemory;
 use std::path::{Path, PathBuf};
 use tonic::Streaming;
 
 /// How often a download that gets nothing is continued, on the next member.
 const TRIES: u32 = 5;
-/// Number of blobs between the connection and the disk.
-const WAITING: usize = 16;
+/// Blobs go to the disk in batches of up to this size in bytes and this number, because each wakes a thread.
+const BATCH_BYTES: usize = 512 << 10;
+const BATCH_BLOBS: usize = 256;
+/// Number of batches between the connection and the disk.
+const WAITING: usize = 8;
 
 /// Downloads an artifact, or all outputs of a job, and prints where they are.
 ///
@@ -158,7 +162,7 @@ pub(super) async fn open<'a>(
         hash: Some(doc.hash.clone()),
         skip: 0,
     };
-    let mut blobs = Blobs { client, request, stream: None };
+    let mut blobs = Blobs { client, request, stream: None, _memory: ReusedMemory::for_transfer(doc.size) };
     let tree = blobs.tree(doc.hash.parse().map_err(damaged)?).await?;
     Ok((tree, blobs))
 }
@@ -208,6 +212,7 @@ pub(super) struct Blobs<'a> {
     client: &'a mut Client,
     request: DownloadArtifactRequest,
     stream: Option<Streaming<Blob>>,
+    _memory: Option<ReusedMemory>,
 }
 
 impl Blobs<'_> {
@@ -237,6 +242,20 @@ impl Blobs<'_> {
         }
     }
 
+    /// The next blobs, which have to be the first ones of `ids`.
+    async fn next_batch(&mut self, ids: &[BlobId]) -> Result<Vec<Bytes>, Failure> {
+        let (mut batch, mut size) = (Vec::new(), 0);
+        for id in ids.iter().take(BATCH_BLOBS) {
+            let bytes = self.next(*id).await?;
+            size += bytes.len();
+            batch.push(bytes);
+            if size >= BATCH_BYTES {
+                break;
+            }
+        }
+        Ok(batch)
+    }
+
     async fn tree(&mut self, manifest: BlobId) -> Result<Tree, Failure> {
         let parts = match Manifest::decode(&self.next(manifest).await?).map_err(damaged)? {
             Manifest::Whole(tree) => return Ok(tree),
@@ -249,29 +268,25 @@ impl Blobs<'_> {
         Tree::decode(&list).map_err(damaged)
     }
 
-    /// Writes the files on a thread of their own, so that the connection stays alive with a slow disk.
+    /// Writes the files on other threads, so that the connection stays alive with a slow disk.
     pub(super) async fn save(&mut self, tree: Tree, to: &Path, force: bool) -> Result<(), Failure> {
-        let mut ids = Vec::new();
-        for entry in &tree.entries {
-            if let EntryKind::File { chunks, .. } = &entry.kind {
-                ids.extend_from_slice(chunks);
-            }
-        }
+        let ids: Vec<BlobId> = tree.entries.iter().flat_map(Entry::chunks).copied().collect();
         let bar = progress::bar("artifact", tree.size());
         let mut interrupts = Interrupts::listen();
         // Git must still see the user's own files in a folder.
         let place = (!download::has_entries(to)).then(|| Destination::new(to));
         let staged = Staged::with_parents(to)?;
         let part = staged.path();
-        let (sender, mut waiting) = tokio::sync::mpsc::channel(WAITING);
-        let write = move || unpack_from(&tree, &part, || waiting.blocking_recv().ok_or(BlobError::Stopped));
-        let written = tokio::task::spawn_blocking(write);
+        let (sender, mut waiting) = tokio::sync::mpsc::channel::<Vec<Bytes>>(WAITING);
+        let chunks = std::iter::from_fn(move || waiting.blocking_recv()).flatten();
+        let written = tokio::task::spawn_blocking(move || unpack_from(&tree, &part, chunks));
         let received = async {
-            let sender = sender;
-            for id in ids {
-                let bytes = self.next(id).await?;
-                bar.inc(bytes.len() as u64);
-                if sender.send(bytes).await.is_err() {
+            let (sender, mut missing) = (sender, ids.as_slice());
+            while !missing.is_empty() {
+                let batch = self.next_batch(missing).await?;
+                missing = &missing[batch.len()..];
+                bar.inc(batch.iter().map(|bytes| bytes.len() as u64).sum());
+                if sender.send(batch).await.is_err() {
                     break;
                 }
             }
@@ -300,7 +315,6 @@ impl Blobs<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::artifacts::tree::Entry;
 
     #[test]
     fn artifact_for_stdout_is_a_single_file() {

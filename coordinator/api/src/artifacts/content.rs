@@ -18,8 +18,6 @@ use muster_node::error::ApiError;
 use muster_node::store::StoreError;
 use muster_security::access::call;
 
-/// Number of blobs that are read from the store before they are sent.
-const READ_AHEAD: usize = 16;
 /// Number of chunks that are stored together, because each batch waits for the disk once.
 const BATCH_CHUNKS: usize = 8;
 
@@ -76,21 +74,16 @@ impl Service {
             return Err(ArtifactFault::unknown(message, "repeat the command").into());
         }
         let first = self.store.get(manifest).await.map_err(|error| lost(&doc.id, error))?;
-        let mut ids = vec![manifest];
+        let mut list = vec![first.clone()];
         if let Ok(Manifest::Parts(parts)) = Manifest::decode(&first) {
-            ids.extend(parts);
-        }
-        for entry in self.tree(manifest).await.map_err(|error| lost(&doc.id, error))?.entries {
-            if let EntryKind::File { chunks, .. } = entry.kind {
-                ids.extend(chunks);
+            for part in parts {
+                list.push(self.store.get(part).await.map_err(|error| lost(&doc.id, error))?);
             }
         }
-        let store = self.store.clone();
-        let read = move |id: BlobId| {
-            let store = store.clone();
-            async move { store.get(id).await }
-        };
-        let blobs = stream::iter(ids.into_iter().skip(skip)).map(read).buffered(READ_AHEAD);
+        let tree = self.tree(manifest).await.map_err(|error| lost(&doc.id, error))?;
+        let ids = tree.entries.iter().flat_map(Entry::chunks).skip(skip.saturating_sub(list.len()));
+        let chunks = self.store.contents_of(&tree).stream(ids.copied().collect());
+        let blobs = stream::iter(list).skip(skip).map(Ok::<Bytes, StoreError>).chain(chunks);
         Ok(blobs.map(move |blob| blob.map_err(|error| lost(&doc.id, error))).boxed())
     }
 

@@ -1,6 +1,7 @@
 //! The content of stored outputs: a file, or a directory as a tar archive. `views` lists them, and
 //! `publish` copies them to readable names.
 
+mod pieces;
 mod publish;
 #[cfg(test)]
 mod sample;
@@ -265,7 +266,7 @@ impl StoredOutput {
             let modified = times.get(&entry.path).copied().unwrap_or(self.modified);
             parts_of_entry(&entry, &prefix, modified)
         });
-        read_parts(parts, chunks)
+        pieces::in_large_pieces(read_parts(parts, chunks))
     }
 }
 

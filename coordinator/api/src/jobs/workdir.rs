@@ -8,11 +8,13 @@ use flate2::read::MultiGzDecoder;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, EntryKind, LIST_BYTES_MAX, Tree};
 use muster_node::error::ApiError;
 use muster_node::store::StoreError;
 use muster_node::store::retention::is_complete;
+use muster_store::Spool;
 use muster_store::limits::RENEW_AFTER;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -87,11 +89,12 @@ impl Service {
         // The semaphore is never closed.
         let permit = READS.acquire().await.ok();
         let (store, runtime) = (self.store.clone(), Handle::current());
+        let packing = self.forward.read(|state| Packing::of(state.rules()));
         let stored = tokio::task::spawn_blocking(move || {
             // The thread continues for a moment if the caller is gone.
             let _permit = permit;
             let input = Input::new(archive, runtime.clone());
-            store_archive(input, |blobs| runtime.block_on(store.put_blobs(blobs)))
+            store_archive(input, packing, |blobs| runtime.block_on(store.put_blobs(blobs)))
         });
         let stored = stored.await??;
         self.confirm_tree(stored.id).await?;
@@ -180,6 +183,7 @@ fn other_format(start: &[u8; START]) -> Option<&'static str> {
 /// it.
 fn store_archive(
     mut input: impl Read,
+    packing: Packing,
     put: impl Fn(Vec<(BlobId, Bytes)>) -> Result<(), StoreError>,
 ) -> Result<StoredWorkdir, UploadError> {
     // 1. Detect the compression, because few clients send a content type.
@@ -193,14 +197,13 @@ fn store_archive(
         if start.starts_with(&GZIP) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
     // 2. Store the content of the files.
     let mut tar = Tar::new(io::BufReader::new(input));
-    let mut files =
-        Files { put, entries: BTreeMap::new(), list_bytes: 0, batch: BTreeMap::new(), batch_bytes: 0 };
+    let mut files = Files::new(put, packing);
     let mut buffer = vec![0; CHUNK_BYTES];
     while let Some(member) = tar.next_member()? {
         files.add(member, &mut tar, &mut buffer)?;
     }
     tar.finish()?;
-    // 3. Store the list of files.
+    // 3. Store the packs and the list of files.
     files.finish()
 }
 
@@ -210,12 +213,18 @@ struct Files<P> {
     entries: BTreeMap<String, (Entry, Option<Modified>)>,
     /// A lower bound for the size of the list of files.
     list_bytes: usize,
-    /// Blobs that are not stored yet.
+    spool: Spool,
+    /// Objects that are not stored yet.
     batch: BTreeMap<BlobId, Bytes>,
     batch_bytes: usize,
 }
 
 impl<P: Fn(Vec<(BlobId, Bytes)>) -> Result<(), StoreError>> Files<P> {
+    fn new(put: P, packing: Packing) -> Self {
+        let spool = Spool::new(packing);
+        Self { put, entries: BTreeMap::new(), list_bytes: 0, spool, batch: BTreeMap::new(), batch_bytes: 0 }
+    }
+
     fn add(
         &mut self,
         member: Member,
@@ -283,21 +292,31 @@ impl<P: Fn(Vec<(BlobId, Bytes)>) -> Result<(), StoreError>> Files<P> {
                 return Ok(EntryKind::File { size, chunks });
             }
             size += length as u64;
-            let id = self.store(Bytes::copy_from_slice(&buffer[..length]))?;
+            let chunk = &buffer[..length];
+            let id = BlobId::of(chunk);
+            if !self.spool.hold(id, chunk) {
+                self.store_as(id, Bytes::copy_from_slice(chunk))?;
+            }
             self.count(id.0.len())?;
             chunks.push(id);
         }
     }
 
     fn store(&mut self, bytes: Bytes) -> Result<BlobId, UploadError> {
-        let (id, length) = (BlobId::of(&bytes), bytes.len());
+        let id = BlobId::of(&bytes);
+        self.store_as(id, bytes)?;
+        Ok(id)
+    }
+
+    fn store_as(&mut self, id: BlobId, bytes: Bytes) -> Result<(), UploadError> {
+        let length = bytes.len();
         if self.batch.insert(id, bytes).is_none() {
             self.batch_bytes += length;
         }
         if self.batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_BLOBS {
             self.flush()?;
         }
-        Ok(id)
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), UploadError> {
@@ -309,6 +328,10 @@ impl<P: Fn(Vec<(BlobId, Bytes)>) -> Result<(), StoreError>> Files<P> {
         let (entries, times): (Vec<Entry>, Vec<Option<Modified>>) =
             std::mem::take(&mut self.entries).into_values().unzip();
         let tree = Tree { single: false, entries };
+        for object in std::mem::replace(&mut self.spool, Spool::new(Packing::Single)).into_objects(&tree) {
+            let (id, bytes) = object?;
+            self.store_as(id, bytes)?;
+        }
         let (manifest, parts) = match tree.with_times(&times) {
             Some((timed, content)) => {
                 for chunk in content.chunks(CHUNK_BYTES) {
@@ -352,13 +375,13 @@ mod tests {
     /// Stores an archive in memory. Returns its list of files.
     fn stored(archive: &[u8]) -> Result<(StoredWorkdir, Tree), UploadError> {
         let blobs = RefCell::new(BTreeMap::new());
-        let stored = store_archive(archive, |batch| {
+        let stored = store_archive(archive, Packing::Packs, |batch| {
             blobs.borrow_mut().extend(batch);
             Ok(())
         })?;
         let blobs = blobs.into_inner();
         let Ok(Manifest::Whole(tree)) = Manifest::decode(&blobs[&stored.id]) else { panic!("{stored:?}") };
-        assert!(tree.chunks().iter().all(|chunk| blobs.contains_key(chunk)), "every file is stored");
+        assert!(tree.objects(Packing::Packs).ids().all(|id| blobs.contains_key(&id)), "every file is stored");
         Ok((stored, tree))
     }
 
@@ -396,8 +419,7 @@ mod tests {
     #[test]
     fn workdir_archive_with_many_links_to_a_large_file_is_rejected() {
         let put = |_: Vec<(BlobId, Bytes)>| -> Result<(), StoreError> { Ok(()) };
-        let mut files =
-            Files { put, entries: BTreeMap::new(), list_bytes: 0, batch: BTreeMap::new(), batch_bytes: 0 };
+        let mut files = Files::new(put, Packing::Single);
         let chunks = vec![BlobId([0; 32]); LIST_BYTES_MAX / 32 / 4];
         let large = Entry { path: "a".into(), mode: 0o644, kind: EntryKind::File { size: 0, chunks } };
         files.entries.insert("a".into(), (large, None));
