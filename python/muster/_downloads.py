@@ -29,7 +29,7 @@ def mark(path: Path, new_folders: Sequence[Path]) -> None:
     try:
         _exclude(real, top)
     except (OSError, subprocess.CalledProcessError) as error:
-        warnings.warn(f"cannot tell git to ignore {path}: {error}", stacklevel=4)
+        warnings.warn(f"cannot tell git to ignore {path}: {error}", stacklevel=5)
 
 
 def _exclude(real: Path, top: Path) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
+from ._archive import unpack
 from ._downloads import mark
 from .errors import MusterError
 
@@ -41,25 +42,29 @@ def is_data_dir(path: Path) -> bool:
 
 
 def _without_time(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """An artifact has no times, and one with a fraction would need a second header."""
     member.mtime = 0
     return member
 
 
-def pack(folder: Path, *, times: bool = True) -> IO[bytes]:
+def pack(folder: Path) -> IO[bytes]:
     """A temporary archive of a directory that becomes an artifact. The program selects the files of a job."""
     if not folder.is_dir():
         raise MusterError("WORKDIR", f"there is no directory {folder}")
-    change = None if times else _without_time
     archive = tempfile.TemporaryFile()  # noqa: SIM115
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for path, name in _entries(folder, ""):
-            tar.add(path, name, recursive=False, filter=change)
+            tar.add(path, name, recursive=False, filter=_without_time)
     return archive
+
+
+def is_archive(response: http.client.HTTPResponse) -> bool:
+    return response.headers.get_content_type() == "application/x-tar"
 
 
 def save(response: http.client.HTTPResponse, to: Path, *, force: bool) -> Path:
     """Stores a download. Nothing changes before it is complete, and other content is only replaced with `force`."""
-    is_dir = response.headers.get_content_type() == "application/x-tar"
+    is_dir = is_archive(response)
     # The caller has named this link. Those below it can come from an earlier download.
     place = to.resolve() if is_dir and to.is_symlink() and to.is_dir() else to
     # Unless a file may be equal, it is refused before its transfer.
@@ -75,7 +80,7 @@ def save(response: http.client.HTTPResponse, to: Path, *, force: bool) -> Path:
     with tempfile.TemporaryDirectory(dir=place if _is_folder(place) else place.parent, prefix=_TEMPORARY) as temporary:
         part = Path(temporary, "part")
         if is_dir:
-            _unpack(response, part)
+            unpack(response, part)
         else:
             with part.open("wb") as file:
                 shutil.copyfileobj(response, file, 1 << 20)
@@ -143,25 +148,3 @@ def _moves(new: Path, old: Path, force: bool) -> Iterator[tuple[Path, Path]]:
         raise _differs(old)
     else:
         yield new, old
-
-
-def _unpack(stream: http.client.HTTPResponse, root: Path) -> None:
-    root.mkdir()
-    try:
-        with tarfile.open(fileobj=stream, mode="r|") as tar:
-            for member in tar:
-                path = root / member.name
-                # Neither `..` nor an earlier link may lead outside.
-                if not path.resolve().is_relative_to(root.resolve()):
-                    raise tarfile.TarError(f"{member.name!r} is outside of the directory")
-                (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
-                if member.issym():
-                    path.symlink_to(member.linkname)
-                elif member.isfile() and (source := tar.extractfile(member)):
-                    with path.open("wb") as file:
-                        shutil.copyfileobj(source, file, 1 << 20)
-                    path.chmod(member.mode & 0o777)
-                    if member.mtime:
-                        os.utime(path, (member.mtime, member.mtime))
-    except tarfile.TarError as error:
-        raise MusterError("BAD_ARCHIVE", f"cannot unpack the download: {error}") from error

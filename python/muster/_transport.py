@@ -70,7 +70,7 @@ class Transport:
     """Sends calls. It has no open connection, so threads can share it."""
 
     def __init__(self, context: Context, patience: float) -> None:
-        self._context, self._tls, self._patience = context, context.tls(), patience
+        self.context, self._tls, self._patience = context, context.tls(), patience
         self._first = 0
 
     def json(self, call: Call) -> Any:
@@ -103,7 +103,7 @@ class Transport:
     def _answer(self, call: Call, whole: bool) -> Iterator[tuple[http.client.HTTPResponse, bytes]]:
         # All tries have the same ID, so a change takes effect once.
         request_id = None if call.method == "GET" else call.request_id or f"py-{uuid.uuid4().hex}"
-        addresses, deadline, pause = self._context.addresses, None, 0.05
+        addresses, deadline, pause = self.context.addresses, None, 0.05
         while True:
             for turn in range(len(addresses)):
                 at = (self._first + turn) % len(addresses)
@@ -146,7 +146,7 @@ class Transport:
     def _send(
         self, connection: http.client.HTTPConnection, call: Call, request_id: str | None
     ) -> http.client.HTTPResponse:
-        headers = {"Authorization": f"Bearer {self._context.token}"}
+        headers = {"Authorization": f"Bearer {self.context.token}"}
         if request_id is not None:
             headers["Idempotency-Key"] = request_id
             # The name counts only with the shared token of the first user, as for the `muster` program.

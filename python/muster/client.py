@@ -13,8 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from . import _runner
-from ._files import pack, save
+from . import _runner, _transfers
 from ._project import with_project
 from ._transport import Call, Program, Transport, quote
 from .context import Context
@@ -24,11 +23,6 @@ from .pipeline import Pipeline
 
 if TYPE_CHECKING:
     from .models import ArtifactChangeDoc, ArtifactDoc, DefinitionChangedDoc, JobSummary
-
-
-def _keeps_times(request_id: str | None) -> bool:
-    """A program that chose the ID may repeat its request from another clone of the files, which has other times."""
-    return not request_id or re.fullmatch("py-[0-9a-f]{32}", request_id) is not None
 
 
 def _job_file(job: Mapping[str, Any] | Pipeline) -> dict[str, Any]:
@@ -197,21 +191,15 @@ class Client:
     ) -> Path:
         """Stores an artifact as the file or the directory `to`. Only `force` replaces files with other content."""
         call = Call("GET", "/v1/artifacts/content", {"name": name, "namespace": namespace})
-        with self._transport.stream(call) as response:
-            if response.headers.get("Muster-Rejected"):
-                warnings.warn(f"{name} is rejected, because its attempt did not succeed", stacklevel=2)
-            return save(response, Path(to), force=force)
+        if _transfers.download(self._transport, call, name, Path(to), force=force).get("Muster-Rejected"):
+            warnings.warn(f"{name} is rejected, because its attempt did not succeed", stacklevel=2)
+        return Path(to)
 
     def upload(
         self, path: str | os.PathLike[str], name: str, *, namespace: str | None = None, request_id: str | None = None
     ) -> ArtifactChangeDoc:
         """Adds a file or a directory to a collection, as in `datasets/raw` or, with an alias, `datasets/raw@may`."""
-        path = Path(path)
-        file = None if path.is_dir() else path.name
-        with path.open("rb") if file else pack(path, times=_keeps_times(request_id)) as body:
-            call = Call("PUT", "/v1/artifacts/content", {"name": name, "namespace": namespace, "file": file}, body)
-            call.request_id = request_id
-            return cast("ArtifactChangeDoc", self._transport.json(call))
+        return cast("ArtifactChangeDoc", _transfers.upload(self._transport, Path(path), name, namespace, request_id))
 
     def alias(self, name: str, alias: str, *, namespace: str | None = None) -> ArtifactChangeDoc:
         """Sets or moves an alias, as in `alias("models/digits@3", "prod")`."""

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from ._files import is_taken, save
+from . import _transfers
+from ._files import is_taken
 from ._transport import SILENCE_SECONDS, Call, Transport, quote
 from .errors import JobFailed, MusterError
 from .pipeline import OUTPUT, Result
@@ -116,8 +117,9 @@ class Job:
         self, task: str, output: str, to: str | os.PathLike[str], *, index: int | None = None, force: bool = False
     ) -> Path:
         """Stores an output as the file or the directory `to`. Only `force` replaces files with other content."""
-        with self._transport.stream(self._output(task, output, index)) as response:
-            return save(response, Path(to), force=force)
+        name = f"{self.id}.{task}{'' if index is None else f'[{index}]'}.{output}"
+        _transfers.download(self._transport, self._output(task, output, index), name, Path(to), force=force)
+        return Path(to)
 
     def download_all(self, to: str | os.PathLike[str], *, task: str | None = None, force: bool = False) -> list[Path]:
         """Stores each output as `to/TASK/OUTPUT`, in an array as `to/TASK/INDEX/OUTPUT`, and returns these paths."""

@@ -265,6 +265,24 @@ class Dev(unittest.TestCase):
         self.assertEqual(((copy / "tool").read_text(), (copy / "link").is_symlink()), ("#!/bin/sh", True))
         self.assertEqual(self.client.download("sets/a@file", self.top / "tool").read_text(), "#!/bin/sh")
 
+    def test_large_artifacts_are_the_same_with_and_without_the_program(self) -> None:
+        data = write(self.top / "large", {f"{number}.txt": str(number) for number in range(300)})
+        (data / "weights").write_bytes(os.urandom(5 << 20))
+        (data / "weights").chmod(0o600)
+        (data / "newest").symlink_to("weights")
+        for path, name in ((data, "sets/large"), (data / "newest", "sets/weights")):
+            with mock.patch.dict(os.environ, PATH=""):
+                first = self.client.upload(path, name)
+                copy = self.client.download(name, self.top / name)
+            with mock.patch("muster._transport.Transport.json", side_effect=AssertionError("sent over REST")):
+                self.assertEqual(self.client.upload(path, name)["version"], first["version"])
+            with mock.patch("muster._transfers.save", side_effect=AssertionError("downloaded again")):
+                self.assertEqual(self.client.download(name, copy), copy)
+        (copy := self.top / "sets/large/7.txt").write_text("8")
+        self.assertRaisesRegex(muster.MusterError, "force=True", self.client.download, "sets/large", copy.parent)
+        self.client.download("sets/large", copy.parent, force=True)
+        self.assertEqual(copy.read_text(), "7")
+
     def test_pipeline_passes_results_and_resumes_from_a_checkpoint(self) -> None:
         self.assertEqual(self.client.put(functions.pipeline)["definition"]["version"], 1)
         job = self.client.submit("@functions", params={"unit": "km"}, date="2026-01-31")

@@ -98,12 +98,12 @@ class Files(unittest.TestCase):
             with tarfile.open(fileobj=archive) as tar:
                 self.assertEqual(tar.getnames(), ["a.py"])
 
-    def test_archive_without_times_does_not_depend_on_them(self) -> None:
+    def test_archive_does_not_depend_on_times(self) -> None:
         (self.dir / "a.py").touch()
         contents = set()
         for time in (1_000, 2_000):
             os.utime(self.dir / "a.py", (time, time))
-            with pack(self.dir, times=False) as archive:
+            with pack(self.dir) as archive:
                 archive.seek(0)
                 contents.add(archive.read())
         self.assertEqual(len(contents), 1)

@@ -21,8 +21,8 @@ macro_rules! modules {
 }
 
 const MODULES: &[(&str, &str)] = &modules!(
-    "_downloads.py" "_files.py" "_globals.py" "_project.py" "_runner.py" "_transport.py" "client.py"
-    "context.py" "errors.py"
+    "_archive.py" "_downloads.py" "_files.py" "_globals.py" "_project.py" "_runner.py" "_transfers.py"
+    "_transport.py" "client.py" "context.py" "errors.py"
     "job.py" "models.py" "pipeline.py" "sampler.py" "task.py"
 );
 

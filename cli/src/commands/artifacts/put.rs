@@ -8,6 +8,7 @@ use muster_client::jobs::ship;
 use muster_client::{Api, Client, output, user};
 use muster_documents::ArtifactChangeDoc;
 use muster_model::artifacts::artifact_name::publication;
+use muster_model::artifacts::tree::names::stored;
 use muster_proto::api::PutArtifactRequest;
 use std::path::{Path, PathBuf};
 
@@ -26,6 +27,9 @@ pub struct Args {
     /// The file or the directory.
     #[arg(value_name = "PATH")]
     path: PathBuf,
+    /// For the Python client: stores a file as an upload over REST does, so that both add the same version.
+    #[arg(long, hide = true)]
+    as_rest: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -42,6 +46,7 @@ impl Args {
         })?;
         let mut client = Client::new(global)?;
         let packed = pack(&self.path)?;
+        let packed = if self.as_rest { as_rest(packed, &self.path)? } else { packed };
         ship::artifact(&mut client, &packed).await?;
         let request = PutArtifactRequest {
             request_id: self.change.request_id(),
@@ -60,6 +65,17 @@ impl Args {
         let ask = async |api: &mut Api| api.artifacts.put(request.clone()).await;
         self.change.make(&mut client, ask, text).await
     }
+}
+
+/// REST knows neither the mode of a single file, nor that its name is that of a link.
+fn as_rest(mut packed: Packed, path: &Path) -> Result<Packed, Failure> {
+    let Some(name) = path.file_name().filter(|_| packed.tree.single) else { return Ok(packed) };
+    for file in &mut packed.tree.entries {
+        file.path = stored(Path::new(name));
+        file.mode = 0o644;
+    }
+    // This writes the manifest again.
+    packed.without_times().map_err(|error| Failure::new("IO", error.to_string()))
 }
 
 /// Packs the files without their times. Unlike the output of a task, an upload can be repeated, so it fails

@@ -9,6 +9,7 @@ mod job_outputs;
 mod outside;
 mod packs;
 pub mod store;
+mod transfers;
 mod undeclared;
 mod working_directory;
 
