@@ -75,9 +75,9 @@ test-full: $(OPTIMISED) ## run the long versions of the Rust tests, with optimis
 	@seed=$$(date +%s); echo "property tests: PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:=$$seed}"; \
 		PROPTEST_RNG_SEED=$$PROPTEST_RNG_SEED MUSTER_SCALE=full scripts/suites/test-rust.sh --release
 
-test-edits: setup ## submit 2,000 generated edits, and check the files of each job; SEED is random by default, and printed
-	@MUSTER_SCALE=full $(if $(SEED),MUSTER_EDITS_SEED=$(SEED)) \
-		scripts/suites/test-rust.sh --selected --workspace --test cluster artifacts::edits:: -- --nocapture
+test-edits: setup ## submit 2,000 generated edits, and check the files of each job; SEED is new by default, and printed
+	@seed=$(or $(SEED),$$(date +%s)); echo "edits: SEED=$$seed"; MUSTER_EDITS_SEED=$$seed MUSTER_SCALE=full \
+		scripts/suites/test-rust.sh --selected --workspace --test cluster artifacts::edits::
 
 test-counts: $(OPTIMISED) ## compare the system calls, bytes and allocations of one task with their budget
 	@scripts/count-tools.sh

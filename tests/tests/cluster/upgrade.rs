@@ -1,6 +1,7 @@
 //! Members and workers of a released program beside those of the current program.
 
 mod rolling;
+mod small_files;
 mod too_old;
 mod version_rise;
 

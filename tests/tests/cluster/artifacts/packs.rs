@@ -1,8 +1,8 @@
 //! Small files of outputs and workdirs travel in packs.
 
-use crate::workers::{SOON, WORKER};
+use super::small_files::{objects_with, succeeded};
+use crate::workers::WORKER;
 use muster_tests::Cluster;
-use std::path::PathBuf;
 
 const MAKE: &str = r#"
 name: small
@@ -12,22 +12,6 @@ tasks:
     cache: true
     outputs: {d: {path: d}}
 "#;
-
-/// Runs a job to its success, and returns its ID.
-fn succeeded(cluster: &Cluster, file: &str) -> String {
-    let job = cluster.submit(file);
-    let doc = cluster.finished(job, SOON);
-    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
-    job.to_string()
-}
-
-/// The objects below `blobs/` that contain `text`.
-fn objects_with(cluster: &Cluster, text: &str) -> Vec<PathBuf> {
-    let folders = std::fs::read_dir(cluster.dir.path().join("store/blobs")).unwrap();
-    let objects = folders.flat_map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap());
-    let has_text = |path: &PathBuf| String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(text);
-    objects.map(|object| object.unwrap().path()).filter(has_text).collect()
-}
 
 #[test]
 fn packed_output_reaches_inputs_and_own_elements() {
@@ -44,7 +28,7 @@ fn packed_output_reaches_inputs_and_own_elements() {
     let job = succeeded(&cluster, &cluster.file("job.yaml", &format!("{MAKE}{readers}")));
     let logs = cluster.cli.run(&["logs", &job]).ok();
     assert!(["lines 300", "part-7", "part-8"].iter().all(|line| logs.contains(line)), "{logs}");
-    let objects = objects_with(&cluster, "part-");
+    let objects = objects_with(&cluster, "blobs", "part-");
     assert!(objects.len() < 10, "{objects:?}");
 }
 
@@ -56,7 +40,7 @@ fn damaged_pack_is_named_and_its_cached_task_runs_again() {
         cluster.cli.run_in(cluster.dir.path(), &[], &["artifact", "get", &format!("{job}.make.d"), "got"])
     };
     let first = succeeded(&cluster, &file);
-    let pack = objects_with(&cluster, "\npart-").remove(0);
+    let pack = objects_with(&cluster, "blobs", "\npart-").remove(0);
     let mut bytes = std::fs::read(&pack).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(&pack, bytes).unwrap();

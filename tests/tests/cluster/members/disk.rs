@@ -21,11 +21,12 @@ impl Mount {
         mounted(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "muster-test"]).arg(at), at)
     }
 
-    /// Mounts an ext4 file system in a file, on a loop device. `None` if this is not possible.
-    fn ext4(file: &Path, at: &Path, mib: u64) -> Option<Self> {
+    /// Mounts an ext4 file system in a file, on a loop device, with these options of `mkfs`. `None` if
+    /// this is not possible.
+    pub(crate) fn ext4(file: &Path, at: &Path, mib: u64, options: &[&str]) -> Option<Self> {
         std::fs::create_dir_all(at).expect("make");
         std::fs::File::create(file).and_then(|file| file.set_len(mib << 20)).expect("a file");
-        let made = Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(file).output();
+        let made = Command::new("mkfs.ext4").args(["-q", "-m", "0"]).args(options).arg(file).output();
         if !made.is_ok_and(|made| made.status.success()) {
             muster_tests::skip("there is no mkfs.ext4 here (e2fsprogs)");
             return None;
@@ -224,7 +225,9 @@ fn full_disk_of_the_leader_moves_the_leadership_and_jobs_are_accepted() {
 #[test]
 fn full_disk_at_startup_stops_a_member_without_damage() {
     let dir = tempfile::Builder::new().prefix("mu").tempdir().expect("dir");
-    let Some(disk) = Mount::ext4(&dir.path().join("image"), &dir.path().join("disk"), 96) else { return };
+    let Some(disk) = Mount::ext4(&dir.path().join("image"), &dir.path().join("disk"), 96, &[]) else {
+        return;
+    };
     let mut member = Member::start(dir.path(), &disk.0.join("c"), &[]);
     member.ready();
     let file = job(dir.path());
