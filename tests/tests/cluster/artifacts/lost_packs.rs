@@ -106,10 +106,11 @@ fn lost_pack_of_a_collection_is_named_to_each_reader_and_sent_again() {
     }
 }
 
+/// `checkpoints::packed_saves` has the missing one.
 #[test]
-fn lost_pack_of_a_checkpoint_is_named_to_its_download() {
+fn damaged_pack_of_a_checkpoint_is_named_to_its_download() {
     let cluster = Cluster::start(1, 1, &WORKER);
-    for loss in LOSSES {
+    for loss in [Loss::ChangedByte, Loss::CutShort] {
         let workdir = project(&cluster, &loss.label(), &loss.label());
         let run = "s=$MUSTER_CHECKPOINT_DIR/1; cp -r files $s && muster checkpoint commit $s --step 1";
         let job = succeeded(&cluster, &job_file(&cluster, loss, &json!({"workdir": workdir, "run": run})));
