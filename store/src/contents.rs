@@ -69,11 +69,27 @@ impl Store {
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], or another error of the store.
     pub async fn get_packed(&self, key: &str, id: BlobId, range: Range<u64>) -> Result<Bytes, StoreError> {
+        self.get_verified(key, range, move |bytes| (BlobId::of(&bytes) == id).then_some(bytes)).await
+    }
+
+    /// Reads a range of a pack. `verify` returns its contents, or `None` if they are not the expected ones.
+    ///
+    /// # Errors
+    /// As [`Store::get_packed`].
+    pub async fn get_verified<T>(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        verify: impl Fn(Bytes) -> Option<T>,
+    ) -> Result<T, StoreError> {
         let Range { start, end } = range;
         for _ in 0..FETCH_TRIES {
             match self.read_in_turn(|| self.read_range(key, start, end)).await {
-                Ok(bytes) if BlobId::of(&bytes) == id => return Ok(bytes),
-                Ok(_) => {}
+                Ok(bytes) => {
+                    if let Some(contents) = verify(bytes) {
+                        return Ok(contents);
+                    }
+                }
                 // The refusal of a range behind the end looks like any other failure.
                 Err(error) if error.is_passing() => {
                     return Err(match self.size_at(key).await {

@@ -44,7 +44,15 @@ impl Digest {
     ///
     /// # Errors
     /// The file cannot be read, or the work of this thread is [stopped](stoppable).
-    pub fn matches(self, mut file: &File, size: u64) -> io::Result<bool> {
+    pub fn matches(self, file: &File, size: u64) -> io::Result<bool> {
+        Ok(self.of_file(file, size)? == Some(self))
+    }
+
+    /// The digest of a file by the same function. `None` if the file has another size. Blocks.
+    ///
+    /// # Errors
+    /// As [`Digest::matches`].
+    pub fn of_file(self, mut file: &File, size: u64) -> io::Result<Option<Self>> {
         let found = match self {
             Self::Blake3(_) => hash_file(file, size).map(Self::Blake3),
             Self::Sha256(_) => {
@@ -53,11 +61,19 @@ impl Digest {
             }
         };
         match found {
-            Ok(found) => Ok(found == self),
-            Err(CopyError::Length) => Ok(false),
+            Ok(found) => Ok(Some(found)),
+            Err(CopyError::Length) => Ok(None),
             Err(CopyError::Read(error) | CopyError::Write(error)) => Err(error),
             Err(CopyError::Stopped) => Err(io::ErrorKind::Interrupted.into()),
         }
+    }
+
+    /// Checks `bytes`, which are from the object `key`.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] if they have another digest.
+    pub fn verify(self, bytes: &[u8], key: &str) -> Result<(), StoreError> {
+        self.check(self.of_same_kind(bytes), key)
     }
 
     /// The digest of `bytes` by the same function.

@@ -8,6 +8,7 @@ use crate::saver::Whose;
 use crate::{Exit, Manner, Report, Saver, Savers, StopWait, socket};
 use muster_blobs::{STORE_PATIENCE, Store};
 use muster_host::clock::boot_ms;
+use muster_model::artifacts::pack::Packing;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -77,7 +78,7 @@ fn at() -> IndexRef {
     IndexRef::new(JobId(42), TaskNo(1), 3)
 }
 
-fn commit(path: &str, step: u64) -> Commit {
+pub(crate) fn commit(path: &str, step: u64) -> Commit {
     Commit { path: path.into(), step, single: false, timeout: None }
 }
 
@@ -100,7 +101,7 @@ impl Saver {
 }
 
 impl Rig {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::watching("checkpoint-*")
     }
 
@@ -130,6 +131,24 @@ impl Rig {
 
     /// The same with all settings.
     pub(crate) fn with(
+        spec: CheckpointSpec,
+        top: Arc<tempfile::TempDir>,
+        log: Arc<Mutex<Log>>,
+        token: Token,
+        resumed: Option<u64>,
+    ) -> Self {
+        Self::with_packing(Packing::Packs, spec, top, log, token, resumed)
+    }
+
+    /// A worker of a cluster whose upgrade is not finished.
+    pub(crate) fn without_packs() -> Self {
+        let top = Arc::new(tempfile::tempdir().unwrap());
+        fs::create_dir(top.path().join("ckpt")).unwrap();
+        Self::with_packing(Packing::Single, CheckpointSpec::default(), top, Arc::default(), TOKEN, None)
+    }
+
+    fn with_packing(
+        packing: Packing,
         spec: CheckpointSpec,
         top: Arc<tempfile::TempDir>,
         log: Arc<Mutex<Log>>,
@@ -167,9 +186,30 @@ impl Rig {
             dir,
             processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
             outlasts_deadline: false,
+            packing,
             results: None,
         });
         Self { top, store, log, savers, saver }
+    }
+
+    /// The next attempt, which has resumed from the newest checkpoint.
+    pub(crate) async fn resumed(&self) -> Self {
+        fs::write(self.top.path().join("sent"), "").unwrap();
+        let newest = self.log.lock().kept.last().cloned().unwrap();
+        let next = Self::agent(self.top.clone(), self.log.clone(), Token(99), Some(newest.step));
+        let order = muster_model::workers::instruction::ResumeOrder {
+            step: newest.step,
+            token: newest.token,
+            rank: 0,
+            part: newest.parts[0],
+            parts: Vec::new(),
+            origin: None,
+            doubt: None,
+            totals: None,
+            origin_index: None,
+        };
+        next.savers.fetch(Token(99), at(), &order, &self.top.path().join("resume")).await.unwrap();
+        next
     }
 
     fn restarted(&self) -> Self {
@@ -215,7 +255,7 @@ impl Rig {
 }
 
 /// Paths with the content of files, the targets of links and the modes of directories.
-fn read(top: &Path) -> BTreeMap<String, String> {
+pub(crate) fn read(top: &Path) -> BTreeMap<String, String> {
     let walk = walkdir::WalkDir::new(top).min_depth(1).into_iter().map(Result::unwrap);
     walk.map(|entry| {
         let kind = entry.file_type();
@@ -259,13 +299,13 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
         let time = |top: &str| fs::metadata(rig.top.path().join(top).join(path)).unwrap().modified().unwrap();
         assert_eq!(time("resume"), time("ckpt/s"), "{path}");
     }
-    assert_eq!(rig.objects().len(), 3);
+    assert_eq!(rig.objects().len(), 2, "a pack and a manifest");
 
     // A new directory in which one file is unchanged.
     rig.write("t/frozen", "the same for ever");
     rig.write("t/sub/weights", "two");
     rig.saver.commit_step(commit("t", 20)).await.unwrap();
-    assert_eq!(rig.objects().len(), 5, "{:?}", rig.objects());
+    assert_eq!(rig.objects().len(), 4, "{:?}", rig.objects());
     assert_eq!(rig.resume().await.unwrap().1["sub/weights"], "two");
     rig.write("t/sub/weights", "six");
     rig.saver.commit_step(commit("t", 30)).await.unwrap();
@@ -274,21 +314,7 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
     assert_eq!(rig.resume().await.unwrap().1["frozen"], "the same for ever");
 
     // The next attempt knows the checkpoint from which it resumed.
-    fs::write(rig.top.path().join("sent"), "").unwrap();
-    let next = Rig::agent(rig.top.clone(), rig.log.clone(), Token(99), Some(30));
-    let newest = next.log.lock().kept.last().cloned().unwrap();
-    let order = muster_model::workers::instruction::ResumeOrder {
-        step: newest.step,
-        token: newest.token,
-        rank: 0,
-        part: newest.parts[0],
-        parts: Vec::new(),
-        origin: None,
-        doubt: None,
-        totals: None,
-        origin_index: None,
-    };
-    next.savers.fetch(Token(99), at(), &order, &rig.top.path().join("resume")).await.unwrap();
+    let next = rig.resumed().await;
     assert_eq!(next.code(commit("t", 30)).await, "STEP_BACK");
     let before = next.objects().len();
     next.saver.commit_step(commit("t", 31)).await.unwrap();
@@ -314,9 +340,11 @@ async fn checkpoint_of_many_small_files_and_a_large_one_is_verified() {
     let large = "x".repeat(2 << 20);
     rig.write("s/large", &large);
     rig.saver.commit_step(commit("s", 1)).await.unwrap();
-    rig.write("s/7", "8");
+    let objects = rig.objects().len();
+    assert!(objects < 10, "{objects}");
+    rig.write("s/7", "new");
     rig.saver.commit_step(commit("s", 2)).await.unwrap();
-    assert_eq!(rig.objects().len(), 302 + 2, "one file and one manifest are new");
+    assert_eq!(rig.objects().len(), objects + 2, "one file and one manifest are new");
     assert!(rig.resume().await.unwrap() == (2, read(&rig.top.path().join("ckpt/s"))));
     // The large file keeps its hash in the next checkpoint, and the small ones have none.
     let manifest = rig.objects().into_iter().find(|object| object.ends_with("2/rank-0.json")).unwrap();
@@ -378,7 +406,7 @@ async fn commit_after_a_missing_verdict_reuses_only_safe_files() {
     rig.log.lock().waits = true;
     let before = rig.objects().len();
     rig.saver.commit_step(commit("s", 3)).await.unwrap();
-    until("the collection", || rig.objects().len() == before).await;
+    until("the collection", || rig.objects().len() == before + 1).await;
     assert_eq!(rig.log.lock().told.iter().map(|saved| saved.step).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(rig.resume().await.unwrap().0, 3);
 }
@@ -450,7 +478,7 @@ fn commit_interrupted_anywhere_keeps_the_previous_checkpoint() {
 
 #[tokio::test]
 async fn checkpoint_with_damaged_or_missing_objects_is_rejected() {
-    let rig = Rig::new();
+    let rig = Rig::without_packs();
     rig.write("s/a", "0123456789");
     rig.write("s/b", "");
     rig.write("s/c", "another file");

@@ -63,7 +63,8 @@ impl Garbage {
                 let manifest = Manifest::decode(&bytes, of, Some(part.manifest)).map_err(|bad| {
                     BlobError::Store(StoreError::Damaged { key: key.clone(), reason: bad.to_string() })
                 })?;
-                let keys = manifest.keys().map(str::to_owned).chain([key]).collect();
+                let objects = manifest.objects().into_iter().map(|(file, _)| file.object.to_owned());
+                let keys = objects.chain([key]).collect();
                 Ok::<_, BlobError>((*id, keys))
             }
         });

@@ -5,13 +5,15 @@ use crate::folder::notes::drop_stale;
 use crate::known::has_digest;
 use crate::manifest::Manifest;
 use crate::merge::merge;
+use crate::packed::{PackRead, by_object};
+use bytes::Bytes;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::checkpoint::Sha256;
 use muster_store::Digest;
 use sha2::Digest as _;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// The tree of all ranks. `manifests` are in the order of the ranks.
@@ -46,7 +48,7 @@ pub struct MergedEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MergedKind {
     Dir,
-    /// `key` names its object in the store.
+    /// A member sends the file for its `key`.
     File {
         key: String,
         size: u64,
@@ -126,6 +128,52 @@ fn damaged(path: &str) -> io::Error {
     io::Error::other(format!("{path:?} is damaged in the store"))
 }
 
+/// The answer to one request: a file, or the files that a pack has.
+#[derive(Debug)]
+pub struct Piece {
+    /// What to ask a member for.
+    pub key: String,
+    target: PieceTarget,
+}
+
+#[derive(Debug)]
+enum PieceTarget {
+    /// It is created by the first write, so that few files are open.
+    File {
+        path: PathBuf,
+        file: Option<File>,
+    },
+    Pack {
+        read: PackRead,
+        paths: Vec<PathBuf>,
+        span: Vec<u8>,
+    },
+}
+
+impl Piece {
+    /// # Errors
+    /// An error of the file system.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.target {
+            PieceTarget::File { file: Some(file), .. } => file.write_all(bytes),
+            PieceTarget::File { path, file } => file.insert(File::create(path)?).write_all(bytes),
+            PieceTarget::Pack { span, .. } => span.write_all(bytes),
+        }
+    }
+
+    /// Call it after the last write. Blocks.
+    ///
+    /// # Errors
+    /// A pack is damaged, or an error of the file system.
+    pub fn finish(mut self) -> io::Result<()> {
+        // An empty file has had no write.
+        self.write(&[])?;
+        let PieceTarget::Pack { read, paths, span } = self.target else { return Ok(()) };
+        let contents = read.cut_span(&Bytes::from(span)).map_err(io::Error::other)?;
+        paths.iter().zip(contents).try_for_each(|(path, bytes)| std::fs::write(path, bytes))
+    }
+}
+
 /// A download in a temporary directory, which is removed unless the download is finished.
 #[derive(Debug)]
 pub struct Download {
@@ -150,9 +198,23 @@ impl Download {
         self.merged.size()
     }
 
-    /// The key of each file in the store, and where the caller has to write it.
-    pub fn files(&self) -> impl Iterator<Item = (&str, PathBuf)> {
-        self.merged.files.iter().map(|row| (row.key.as_str(), self.dir.join(&row.path)))
+    /// What the caller has to fetch.
+    #[must_use]
+    pub fn pieces(&self) -> Vec<Piece> {
+        let mut pieces = Vec::new();
+        for rows in by_object(&self.merged.files, |row| row.key.as_str()) {
+            let paths = rows.iter().map(|row| self.dir.join(&row.path));
+            if let Some(read) = PackRead::of(rows.iter().map(|row| (row.key.as_str(), row.digest()))) {
+                let key = read.key();
+                let target = PieceTarget::Pack { read, paths: paths.collect(), span: Vec::new() };
+                pieces.push(Piece { key, target });
+                continue;
+            }
+            for (row, path) in rows.iter().zip(paths) {
+                pieces.push(Piece { key: row.key.clone(), target: PieceTarget::File { path, file: None } });
+            }
+        }
+        pieces
     }
 
     /// Verifies the files and renames the directory. Blocks.
@@ -165,7 +227,7 @@ impl Download {
             if !has_digest(&File::open(&path)?, row.size, row.digest())? {
                 return Err(damaged(&row.path));
             }
-            restore(row, &path, self.merged.times.get(number))?;
+            restore(&path, row.mode, self.merged.times.get(number))?;
         }
         finish(&self.dir, &self.merged)?;
         std::fs::rename(&self.dir, to)

@@ -5,10 +5,10 @@
 //! While the store cannot be read, the download is repeated. Missing or wrong bytes are reported to
 //! the coordinators, which then drop the checkpoint.
 
-use crate::known::{Base, KnownFile};
-use crate::listing::Stamp;
+use crate::known::Base;
 use crate::local::Nearest;
 use crate::manifest::{FileRow, Manifest, Of};
+use crate::packed::{self, Target, by_object, load_of};
 use crate::restoring::parts::Sources;
 use crate::restoring::stash::{IndexStash, RestoredBytes};
 use bytes::Bytes;
@@ -16,12 +16,12 @@ use futures::future::BoxFuture;
 use muster_blobs::{BlobError, Store, Trouble, outage_reason, patiently, times};
 use muster_grading::Habits;
 use muster_host::capacity::free_disk;
-use muster_host::clock::wall_ms;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Part;
-use muster_store::{Digest, Load};
+use muster_proto::tasks::blocking;
+use muster_store::Digest;
 use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io;
@@ -51,6 +51,25 @@ pub(crate) struct WantedFile<'a> {
     pub row: &'a FileRow,
     pub modified: Option<Modified>,
     pub near: Option<&'a Nearest>,
+}
+
+impl<'a> WantedFile<'a> {
+    pub fn target(&self, to: PathBuf) -> Target<'a> {
+        let row = self.row;
+        Target { key: &row.key, size: row.size, digest: row.digest(), to }
+    }
+}
+
+/// Files with the same content, of which at most the first is downloaded.
+pub(crate) type EqualFiles<'a> = Vec<WantedFile<'a>>;
+
+/// The contents of these files by the object that has them, each group in the order of the digests.
+pub(crate) fn by_download<'a>(files: &[WantedFile<'a>]) -> Vec<Vec<EqualFiles<'a>>> {
+    let mut by_content: BTreeMap<Digest, EqualFiles<'a>> = BTreeMap::new();
+    for file in files {
+        by_content.entry(file.row.digest()).or_default().push(*file);
+    }
+    by_object(by_content.into_values(), |equal| equal[0].row.key.as_str())
 }
 
 /// A verified manifest, and how the store has it.
@@ -109,9 +128,7 @@ impl Fetcher {
         let mut sources = Sources::default();
         sources.add(&manifest, near);
         self.fetch_tree(&manifest, &sources, to).await?;
-        let files: io::Result<Vec<KnownFile>> =
-            manifest.files.iter().map(|row| known(row, &to.join(&row.path))).collect();
-        let base = Base::new(self.of, files.map_err(|error| unwritten(&error))?);
+        let base = Base::of_restored(self.of, &manifest.files, to).map_err(|error| unwritten(&error))?;
         Ok(Brought { base, habits: manifest.habits })
     }
 
@@ -133,75 +150,96 @@ impl Fetcher {
         {
             stash.retain(files).await;
         }
-        let mut by_content: BTreeMap<Digest, Vec<WantedFile<'_>>> = BTreeMap::new();
-        for file in files {
-            by_content.entry(file.row.digest()).or_default().push(*file);
-        }
+        // 1. Get the contents.
+        let objects = by_download(files);
         let mut fetches = Vec::new();
-        for equal in by_content.values() {
-            fetches.push((Load::of_download(equal[0].row.size), self.fetch_equal(equal, to)));
+        for contents in &objects {
+            let row = contents[0][0].row;
+            fetches.push((load_of(&row.key, row.size), self.fetch_contents(contents, to)));
         }
-        self.store.transfer_all(FILES_AT_ONCE, fetches).await.map(drop)
+        let unread = self.store.transfer_all(FILES_AT_ONCE, fetches).await?;
+        // 2. Later commits also name the objects that no download has verified.
+        let unread = by_object(unread.into_iter().flatten(), |file| file.row.key.as_str());
+        let mut repairs = Vec::new();
+        for files in &unread {
+            repairs.push((load_of(&files[0].row.key, 0), Box::pin(self.repair(files, to))));
+        }
+        self.store.transfer_all(FILES_AT_ONCE, repairs).await?;
+        // 3. Last, because a mode may keep the worker from reading a file.
+        let all: Vec<_> =
+            files.iter().map(|file| (to.join(&file.row.path), file.row.mode, file.modified)).collect();
+        let restore_all =
+            move || all.iter().try_for_each(|(path, mode, modified)| restore(path, *mode, modified.as_ref()));
+        on_thread(restore_all).await
     }
 
-    /// Gets files with the same content by at most one download.
-    async fn fetch_equal(&self, files: &[WantedFile<'_>], to: &Path) -> Result<(), Outcome> {
-        let mut original: Option<PathBuf> = None;
-        let mut lacking = Vec::new();
-        for file in files {
-            let path = to.join(&file.row.path);
-            if let Some(stash) = &self.stash
-                && stash.take(file, &path).await
-            {
-                self.restored.reused.fetch_add(file.row.size, Relaxed);
-                Box::pin(self.repair(file, &path)).await?;
-                original = Some(path);
-            } else {
-                lacking.push(*file);
+    /// Gets the contents of one object by at most one download. Returns the files whose keys that has not read.
+    async fn fetch_contents<'a>(
+        &self,
+        contents: &[EqualFiles<'a>],
+        to: &Path,
+    ) -> Result<Vec<WantedFile<'a>>, Outcome> {
+        let mut unread: Vec<WantedFile<'a>> = Vec::new();
+        let mut downloads = Vec::new();
+        let mut copies: Vec<(PathBuf, PathBuf)> = Vec::new();
+        for equal in contents {
+            let mut original: Option<PathBuf> = None;
+            let mut lacking = Vec::new();
+            for file in equal {
+                let path = to.join(&file.row.path);
+                if let Some(stash) = &self.stash
+                    && stash.take(file, &path).await
+                {
+                    self.restored.reused.fetch_add(file.row.size, Relaxed);
+                    original = Some(path);
+                } else {
+                    lacking.push(path);
+                }
             }
-        }
-        for file in &lacking {
-            let path = to.join(&file.row.path);
-            if let Some(original) = &original {
-                copy(original.clone(), path).await.map_err(|error| unwritten(&error))?;
-                Box::pin(self.repair(file, original)).await?;
+            let original = if let Some(original) = original {
+                unread.extend_from_slice(equal);
+                original
             } else {
-                self.download(file, &path).await?;
-                original = Some(path);
-            }
+                let path = lacking.remove(0);
+                downloads.push(equal[0].target(path.clone()));
+                unread.extend(equal.iter().filter(|file| file.row.key != equal[0].row.key).copied());
+                path
+            };
+            copies.extend(lacking.into_iter().map(|path| (original.clone(), path)));
         }
-        // Last, because a mode may keep the worker from reading the original.
-        for file in files {
-            restore(file.row, &to.join(&file.row.path), file.modified.as_ref())
-                .map_err(|error| unwritten(&error))?;
+        self.download(contents[0][0], &downloads).await?;
+        if !copies.is_empty() {
+            on_thread(move || copies.iter().try_for_each(|(from, to)| copy_content(from, to))).await?;
         }
-        Ok(())
+        Ok(unread)
     }
 
-    /// Downloads and verifies a file. The box keeps the futures of many files small.
+    /// Downloads and verifies files of the object of `first`. The box keeps the futures of many objects small.
     pub fn download<'a>(
         &'a self,
-        file: &WantedFile<'a>,
-        path: &'a Path,
+        first: WantedFile<'a>,
+        files: &'a [Target<'a>],
     ) -> BoxFuture<'a, Result<(), Outcome>> {
-        let WantedFile { row, near, .. } = *file;
         Box::pin(async move {
-            let digest = row.digest();
-            if let Some(near) = near
-                && near.file(row, digest, path).await?
+            if files.is_empty() {
+                return Ok(());
+            }
+            if let Some(near) = first.near
+                && near.files(first.row, files).await?
             {
                 return Ok(());
             }
-            let get = || self.store.get_file(&row.key, path, (row.size, digest));
+            let get = || packed::download(&self.store, files);
             patiently(self.patience, WHAT, get).await.map_err(|error| ended(self.of, &error))?;
-            self.restored.downloaded.fetch_add(row.size, Relaxed);
+            self.restored.downloaded.fetch_add(files.iter().map(|file| file.size).sum(), Relaxed);
             Ok(())
         })
     }
 }
 
-async fn copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
-    muster_proto::tasks::blocking(move || copy_content(&from, &to)).await.map_err(io::Error::other)?
+async fn on_thread(write: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), Outcome> {
+    let written = blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    written.map_err(|error| unwritten(&error))
 }
 
 /// Unlike `fs::copy`, it does not give a task's mode, which may have the setuid bit, to a file of the worker. Blocks.
@@ -283,19 +321,12 @@ pub(crate) fn make(to: &Path, manifest: &Manifest) -> io::Result<()> {
 }
 
 /// Gives a downloaded file its mode and its time.
-pub(crate) fn restore(row: &FileRow, path: &Path, modified: Option<&Modified>) -> io::Result<()> {
-    std::fs::set_permissions(path, Permissions::from_mode(row.mode & 0o777))?;
+pub(crate) fn restore(path: &Path, mode: u32, modified: Option<&Modified>) -> io::Result<()> {
+    std::fs::set_permissions(path, Permissions::from_mode(mode & 0o777))?;
     if let Some(modified) = modified {
         times::set(path, *modified);
     }
     Ok(())
-}
-
-fn known(row: &FileRow, path: &Path) -> io::Result<KnownFile> {
-    // The task's own mode may prevent the worker from reading the file.
-    let Ok(file) = File::open(path) else { return Ok(KnownFile::untold(row)) };
-    let stamp = Stamp::of_file(&file)?;
-    KnownFile::of(row, &file, stamp, i64::try_from(wall_ms()).unwrap_or(i64::MAX))
 }
 
 pub(crate) fn finish(to: &Path, manifest: &Manifest) -> io::Result<()> {

@@ -140,6 +140,7 @@ fn start(top: &Path, name: &str, saved: &[&[u64]], settle_ms: u64) -> (Arc<Mutex
                 dir,
                 processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
                 outlasts_deadline: false,
+                packing: muster_model::artifacts::pack::Packing::Packs,
                 results: None,
             })
             .watch();

@@ -58,7 +58,7 @@ fn checkpoint_sent_file_keeps_its_encoding() {
             let mut sent = Sent::load(dir.path());
             sent.commit(311);
             sent.begin(312);
-            sent.add(known.clone());
+            sent.add(std::slice::from_ref(known));
             std::fs::read(dir.path().join("sent")).expect("read")
         },
         decode: |bytes| {

@@ -1,12 +1,13 @@
 //! Finds files that are already in the store: files of the current step from an interrupted upload,
-//! and unchanged files of the newest kept checkpoint.
+//! and the files of the newest kept checkpoint, whatever their paths.
 //!
 //! Only the bytes prove that a file is unchanged: a program can reset the modification time, and a write
-//! to a memory map need not change any time. Path or stamp select the candidates, and the digest of three
-//! pieces rules out most changed files at once.
+//! to a memory map need not change any time. A small file is read in any case, so its hash finds it. For a large one,
+//! size and the digest of three pieces select the candidates, so a file that differs is read only by its upload.
 
 use crate::listing::Stamp;
 use crate::manifest::{FileRow, Manifest, Of, from_hex, optional_hex, optional_sha256, sha256, to_hex};
+use crate::snapshot::scan::now_ms;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::Sha256;
@@ -15,8 +16,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io;
+use std::mem::discriminant;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
+/// Maximum size of a file that is read into memory, and uploaded with others. It has only a SHA-256.
+pub(crate) const SMALL_MAX: u64 = 256 << 10;
 /// Minimum age of a file whose modification time is trusted. Some file systems count seconds, so a
 /// younger file may change again without a new modification time.
 const YOUNG_MS: i64 = 2_000;
@@ -72,7 +77,26 @@ impl Base {
         Self::new(manifest.named(), manifest.files.iter().map(KnownFile::untold))
     }
 
-    /// Whether the checkpoint names this object.
+    /// Creates the base from the files that a resume has put into `dir`. Their samples let a later save find them
+    /// under other paths. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn of_restored(of: Of, rows: &[FileRow], dir: &Path) -> io::Result<Self> {
+        let known = |row: &FileRow| {
+            // The task's own mode may prevent the worker from reading the file.
+            let opened = if row.size > SMALL_MAX { File::open(dir.join(&row.path)).ok() } else { None };
+            let Some(file) = opened else { return Ok(KnownFile::untold(row)) };
+            KnownFile::of(row, &file, Stamp::of_file(&file)?, now_ms())
+        };
+        Ok(Self::new(of, rows.iter().map(known).collect::<io::Result<Vec<_>>>()?))
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &KnownFile> {
+        self.by_path.values()
+    }
+
+    /// Whether the checkpoint has a file with this key.
     pub fn names(&self, key: &str) -> bool {
         self.keys.contains(key)
     }
@@ -112,6 +136,13 @@ impl KnownFile {
         }
     }
 
+    /// A small file that has no object yet.
+    #[must_use]
+    pub fn small(path: String, size: u64, hash: Sha256) -> Self {
+        let sample = Sha256::default();
+        Self { path, size, stamp: None, sample, sha256: Some(hash), blake3: None, key: String::new() }
+    }
+
     /// A file that was just uploaded or downloaded.
     ///
     /// # Errors
@@ -129,14 +160,68 @@ impl KnownFile {
             key: row.key.clone(),
         })
     }
+}
 
-    /// Whether `file` is identical, by its bytes. Blocks.
+/// Stored files by their size, and by their SHA-256 if they are small, else by their sample.
+#[derive(Debug, Default)]
+pub(crate) struct ByContent(HashMap<(u64, Sha256), Vec<KnownFile>>);
+
+impl ByContent {
+    /// Leaves out large files without a sample. Each file of their size would have to be read twice.
+    pub fn of<'a>(files: impl Iterator<Item = &'a KnownFile>) -> Self {
+        let mut index = Self::default();
+        for file in files {
+            let mark = if file.size <= SMALL_MAX { file.sha256 } else { Some(file.sample) };
+            let Some(mark) = mark.filter(|mark| *mark != Sha256::default()) else { continue };
+            let alike = index.0.entry((file.size, mark)).or_default();
+            if alike.iter().all(|known| known.digest() != file.digest()) {
+                alike.push(file.clone());
+            }
+        }
+        index
+    }
+
+    fn alike(&self, size: u64, mark: Sha256) -> &[KnownFile] {
+        self.0.get(&(size, mark)).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The first of the `candidates`, or else of these files, with this content.
+    pub fn find_small<'a>(
+        &'a self,
+        candidates: &'a [KnownFile],
+        size: u64,
+        hash: Sha256,
+    ) -> Option<&'a KnownFile> {
+        candidates.iter().chain(self.alike(size, hash)).find(|known| known.sha256 == Some(hash))
+    }
+
+    /// The same for a large file. It is hashed only if its sample is that of a stored file, and then once for all of
+    /// them. Blocks.
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn is(&self, file: &File, stamp: &Stamp) -> io::Result<bool> {
-        let is_alike = self.sample == Sha256::default() || self.sample == sample(file, stamp.size)?;
-        Ok(is_alike && has_digest(file, stamp.size, self.digest())?)
+    pub fn find_large<'a>(
+        &'a self,
+        candidates: &'a [KnownFile],
+        file: &File,
+        size: u64,
+    ) -> io::Result<Option<&'a KnownFile>> {
+        if candidates.is_empty() && self.0.is_empty() {
+            return Ok(None);
+        }
+        let sampled = sample(file, size)?;
+        let likely = candidates.iter().filter(|known| [Sha256::default(), sampled].contains(&known.sample));
+        let mut digests: Vec<Digest> = Vec::new();
+        for known in likely.chain(self.alike(size, sampled)) {
+            let wanted = known.digest();
+            if digests.iter().all(|digest| discriminant(digest) != discriminant(&wanted)) {
+                digests.extend(wanted.of_file(file, size)?);
+            }
+            if digests.contains(&wanted) {
+                return Ok(Some(known));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -166,7 +251,7 @@ pub fn has_digest(file: &File, size: u64, digest: Digest) -> io::Result<bool> {
 mod tests {
     use super::*;
 
-    fn known(path: &std::path::Path, now_ms: i64) -> KnownFile {
+    fn known(path: &Path, now_ms: i64) -> KnownFile {
         let bytes = std::fs::read(path).unwrap();
         let file = File::open(path).unwrap();
         let stamp = Stamp::of_file(&file).unwrap();
@@ -186,11 +271,43 @@ mod tests {
         Of { at, token: Token(1), rank: 0, step: 1, revision: 0 }
     }
 
-    fn is(known: &KnownFile, path: &std::path::Path) -> bool {
+    fn is(known: &KnownFile, path: &Path) -> bool {
         let file = File::open(path).unwrap();
         let stamp = Stamp::of_file(&file).unwrap();
         let base = Base::new(of(), [known.clone()]);
-        base.candidates("x", &stamp).any(|known| known.is(&file, &stamp).unwrap())
+        has(&base, "x", &file, &stamp)
+    }
+
+    fn has(base: &Base, path: &str, file: &File, stamp: &Stamp) -> bool {
+        let candidates: Vec<KnownFile> = base.candidates(path, stamp).collect();
+        ByContent::default().find_large(&candidates, file, stamp.size).unwrap().is_some()
+    }
+
+    #[test]
+    fn large_file_is_found_by_its_sample_and_proven_by_its_hash() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("a");
+        let size = 2 * SMALL_MAX;
+        let write = |byte: u8| {
+            let mut bytes = vec![0; size as usize];
+            bytes[10_000] = byte;
+            std::fs::write(&path, bytes).unwrap();
+            File::open(&path).unwrap()
+        };
+        let stored = [1, 2].map(|byte| {
+            write(byte);
+            KnownFile { key: byte.to_string(), ..known(&path, 0) }
+        });
+        let index = ByContent::of(stored.iter());
+        for (byte, expected) in [(1, Some("1")), (2, Some("2")), (3, None)] {
+            let found = index.find_large(&[], &write(byte), size).unwrap();
+            assert_eq!(found.map(|known| known.key.as_str()), expected);
+        }
+        // Another sample, or none, spares the hash that would have matched.
+        for sample in [sha256(b"other"), Sha256::default()] {
+            let other = [KnownFile { sample, ..stored[0].clone() }];
+            assert_eq!(ByContent::of(other.iter()).find_large(&[], &write(1), size).unwrap(), None);
+        }
     }
 
     #[test]
@@ -225,8 +342,7 @@ mod tests {
         let other = KnownFile { sample: sha256(b"x"), sha256: Some(sha256(b"x")), ..old.clone() };
         for (known, expected) in [(old, true), (other, false)] {
             let base = Base::new(of(), [known]);
-            let is_found = base.candidates("y", &stamp).any(|known| known.is(&file, &stamp).unwrap());
-            assert_eq!(is_found, expected);
+            assert_eq!(has(&base, "y", &file, &stamp), expected);
         }
     }
 

@@ -31,6 +31,7 @@ mod listing;
 pub mod local;
 mod manifest;
 mod merge;
+mod packed;
 mod peers;
 pub mod protocol;
 mod restoring;
@@ -39,6 +40,7 @@ mod resume_all;
 mod resuming;
 mod saver;
 mod savers;
+mod sending;
 mod sent;
 mod snapshot;
 pub mod socket;
@@ -50,6 +52,8 @@ pub mod writing;
 mod checkpoint_test;
 #[cfg(test)]
 mod gang_test;
+#[cfg(test)]
+mod packed_test;
 #[cfg(test)]
 mod watch_test;
 

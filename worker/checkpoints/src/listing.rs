@@ -8,7 +8,7 @@
 
 use crate::CommitError;
 use crate::folder::notes::FolderNotes;
-use crate::snapshot::held::HeldFile;
+use crate::snapshot::held::{HeldFile, is_changed};
 use muster_blobs::Warning;
 use muster_blobs::links::{Lead, Root};
 use muster_grading::Habits;
@@ -24,6 +24,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -293,6 +294,35 @@ impl Listing {
         })?);
         let now = Stamp::of_file(&file).map_err(|source| self.unreadable(path, source))?;
         if now == *listed { Ok(file) } else { Err(self.changed(path)) }
+    }
+
+    /// Reads a small listed file, and checks that it is unchanged.
+    ///
+    /// # Errors
+    /// As [`Listing::open`].
+    pub fn read(&self, path: &str, listed: &Stamp) -> Result<Vec<u8>, CommitError> {
+        if let Some(spooled) = self.held.as_ref().and_then(|held| held.files.get(path)?.spooled()) {
+            return spooled.read().map_err(|error| match is_changed(&error) {
+                true => self.changed(path),
+                false => self.unreadable(path, error),
+            });
+        }
+        let file = self.open(path, listed)?;
+        let mut bytes = vec![0; listed.size as usize];
+        let read = file.read_exact_at(&mut bytes, 0);
+        if Stamp::of_file(&file).ok() != Some(*listed) {
+            return Err(self.changed(path));
+        }
+        read.map(|()| bytes).map_err(|source| self.unreadable(path, source))
+    }
+
+    /// The stamp of a file that can be read. `None` if only the store has it.
+    pub fn stamp_of(&self, path: &str) -> Option<Stamp> {
+        if let Some(held) = &self.held {
+            return held.files.get(path).map(|file| file.stamp);
+        }
+        let at = self.entries.binary_search_by(|entry| entry.path.as_str().cmp(path)).ok()?;
+        if let Kind::File { stamp, .. } = self.entries[at].kind { Some(stamp) } else { None }
     }
 
     /// The error for a file that has changed.

@@ -6,6 +6,7 @@ use crate::listing::{FILES_MAX, PATH_MAX};
 use crate::snapshot::scan::ENTRIES_MAX;
 use muster_grading::Habits;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::artifacts::tree::stays_inside;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::ids::{IndexRef, Token};
@@ -95,15 +96,13 @@ pub struct FileRow {
     /// Of a large file, because a download verifies it faster.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
     pub blake3: Option<BlobId>,
-    /// The key in the store.
+    /// Its object in the store, or its range in a pack: a [`FileKey`].
     pub key: String,
 }
 
 impl FileRow {
-    /// Whether the key is one of [`Of::file_key`] for this rank, in any step.
     pub(crate) fn is_uploaded_by(&self, rank: u32) -> bool {
-        let part = self.key.rsplit('/').nth(1).and_then(|part| part.split('.').next());
-        part.and_then(|part| part.strip_prefix("rank-")?.parse::<u32>().ok()) == Some(rank)
+        is_uploaded_by(&self.key, rank)
     }
 
     /// The digest that identifies and verifies the content.
@@ -117,6 +116,12 @@ impl FileRow {
     pub fn has_content_of(&self, other: &Self) -> bool {
         self.digest() == other.digest() || (self.sha256.is_some() && self.sha256 == other.sha256)
     }
+}
+
+/// Whether the key is in [`Of::files_folder`] of this rank, in any step.
+pub(crate) fn is_uploaded_by(key: &str, rank: u32) -> bool {
+    let part = key.rsplit('/').nth(1).and_then(|part| part.split('.').next());
+    part.and_then(|part| part.strip_prefix("rank-")?.parse::<u32>().ok()) == Some(rank)
 }
 
 /// A directory.
@@ -165,12 +170,14 @@ impl Of {
         manifest_key(self.at, self.token, self.step, self.rank, self.revision)
     }
 
-    /// The key of the file at `path`, if this checkpoint uploads it. Each upload of the same path
-    /// has the same key, so a retry overwrites the objects of an interrupted upload.
+    /// The prefix of the objects that this checkpoint uploads.
+    pub fn files_folder(&self) -> String {
+        self.manifest_key().trim_end_matches(".json").to_owned()
+    }
+
+    #[cfg(test)]
     pub fn file_key(&self, path: &str) -> String {
-        let name = sha256(path.as_bytes()).to_string();
-        let manifest = self.manifest_key();
-        format!("{}/{}", manifest.trim_end_matches(".json"), &name[..32])
+        crate::sending::key_in(&self.files_folder(), path)
     }
 }
 
@@ -222,6 +229,13 @@ impl Manifest {
     /// The keys of all files.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.files.iter().map(|file| file.key.as_str())
+    }
+
+    /// The key of each object once, with one of its files.
+    pub fn objects(&self) -> Vec<(FileKey<'_>, &FileRow)> {
+        let mut seen = BTreeSet::new();
+        let all = self.files.iter().map(|row| (FileKey::parse(&row.key), row));
+        all.filter(|(key, _)| seen.insert(key.object)).collect()
     }
 
     /// The total size of all files in bytes.

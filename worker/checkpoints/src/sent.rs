@@ -74,10 +74,10 @@ impl Sent {
         self.files.get(path)
     }
 
-    /// Records that a file is in the store.
-    pub fn add(&mut self, known: KnownFile) {
-        let written = self.append(&known);
-        self.files.insert(known.path.clone(), known);
+    /// Records that files are in the store.
+    pub fn add(&mut self, files: &[KnownFile]) {
+        let written = self.append(files);
+        self.files.extend(files.iter().map(|known| (known.path.clone(), known.clone())));
         self.log_failure(written);
     }
 
@@ -96,11 +96,13 @@ impl Sent {
         self.log_failure(written);
     }
 
-    fn append(&mut self, known: &KnownFile) -> io::Result<()> {
+    fn append(&mut self, files: &[KnownFile]) -> io::Result<()> {
         if self.file.is_none() {
             self.file = Some(OpenOptions::new().append(true).open(&self.path)?);
         }
-        self.file.as_mut().map_or(Ok(()), |file| write_line(file, known))
+        let mut lines = Vec::new();
+        files.iter().try_for_each(|known| write_line(&mut lines, known))?;
+        self.file.as_mut().map_or(Ok(()), |file| file.write_all(&lines))
     }
 
     /// Logs a failed write. It is not an error: a full disk only costs time after a restart.
@@ -112,7 +114,7 @@ impl Sent {
     }
 }
 
-fn write_line(file: &mut File, value: &impl Serialize) -> io::Result<()> {
+fn write_line(file: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
     file.write_all(&line)
@@ -142,9 +144,9 @@ mod tests {
         sent.begin(5);
         sent.commit(5);
         sent.begin(6);
-        sent.add(known("a"));
+        sent.add(&[known("a")]);
         sent.begin(6);
-        sent.add(known("b"));
+        sent.add(&[known("b")]);
         let again = Sent::load(top.path());
         assert_eq!(
             (again.committed(), again.get("a"), again.get("b")),

@@ -6,58 +6,23 @@
 
 use crate::CommitError;
 use crate::committed::mark;
-use crate::known::{Base, KnownFile, sample};
+use crate::known::{Base, ByContent, KnownFile, SMALL_MAX, sample};
 use crate::listing::{Kind, Listing, Stamp};
-use crate::manifest::{DirRow, FileRow, LinkRow, MANIFEST_MAX, Manifest, Of, sha256};
+use crate::manifest::{DirRow, FileRow, LinkRow, MANIFEST_MAX, Manifest, Of, is_uploaded_by, sha256};
+use crate::packed::sparse_packs;
 use crate::saver::CaptureNamer;
+use crate::sending::{Sender, Wanted};
 use crate::sent::Sent;
-use bytes::Bytes;
 use muster_blobs::{BlobError, Store};
 use muster_failpoint::{Point, hit};
-use muster_host::clock::wall_ms;
+use muster_model::artifacts::file_key::FileKey;
+use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::stays_inside;
 use muster_model::jobs::checkpoint::{Part, Sha256};
-use muster_store::{Hashes, Load};
 use parking_lot::Mutex;
-use std::collections::HashMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
-
-/// The files that are always read and uploaded in parallel. A cloud gets more while that is faster.
-const FILES_AT_ONCE: usize = 8;
-/// Minimum size of a file that is compared with the others. Reading it again takes less time than
-/// another upload.
-const COPY_MIN: u64 = 1 << 20;
-/// Maximum size of a file that is uploaded in a batch, for which a directory waits for its disk once. The
-/// manifest has no BLAKE3 hash of such a file: it would save no time.
-const SMALL_MAX: u64 = 256 << 10;
-/// Maximum size of a batch, which is read into memory, and batches that are uploaded in parallel.
-const BATCH_BYTES: u64 = 8 << 20;
-const BATCH_FILES: usize = 1_024;
-const BATCHES_AT_ONCE: usize = 4;
-
-/// A file of the checkpoint, and stored files that may be identical to it.
-pub(crate) struct Wanted {
-    /// It has no digests yet.
-    row: FileRow,
-    stamp: Stamp,
-    candidates: Vec<KnownFile>,
-    hashes: Hashes,
-}
-
-impl Wanted {
-    /// The file at `path` of a listing, which becomes the object `key` unless it equals a candidate.
-    pub(crate) fn new(path: &str, mode: u32, stamp: Stamp, key: String, candidates: Vec<KnownFile>) -> Self {
-        let row = FileRow { path: path.to_owned(), size: stamp.size, mode, sha256: None, blake3: None, key };
-        let hashes = if stamp.size > SMALL_MAX { Hashes::Blake3 } else { Hashes::Both };
-        Self { row, stamp, candidates, hashes }
-    }
-}
-
-/// Is told of each file as soon as its upload has ended, for the next try.
-pub(crate) type OnSent<'a> = &'a (dyn Fn(&KnownFile) + Sync);
 
 /// The files to store, and the identity of the checkpoint.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +35,7 @@ pub struct What<'a> {
     /// The files of a folder, in place of those at the path.
     pub held: Option<&'a Arc<Listing>>,
     pub results: Option<&'a CaptureNamer>,
+    pub packing: Packing,
 }
 
 /// Files that the store may already have.
@@ -122,59 +88,8 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
     };
     // 2. Upload the files. If the step was stored before, all files must already be in the store.
     hit(Point::CheckpointFiles).map_err(CommitError::Failpoint)?;
-    let copies = if known.is_some() {
-        HashMap::new()
-    } else {
-        let listing = listing.clone();
-        blocking(move || Ok(copies(&listing))).await?
-    };
-    let wanted = |path: &str, mode: u32, stamp: &Stamp, original: Option<KnownFile>| {
-        let mut candidates: Vec<KnownFile> = Vec::new();
-        if let Some(known) = &known {
-            candidates.extend(known.candidates(path, stamp));
-        } else {
-            candidates.extend(original);
-            candidates.extend(have.sent.lock().get(path).filter(|file| file.size == stamp.size).cloned());
-            if let Some((first, others)) = have.bases.split_first() {
-                let named = |file: &KnownFile| others.iter().all(|base| base.names(&file.key));
-                candidates.extend(first.candidates(path, stamp).filter(named));
-                let former = listing.former(path).and_then(|former| first.file(former));
-                candidates.extend(former.filter(|file| file.size == stamp.size && named(file)).cloned());
-            }
-        }
-        Wanted::new(path, mode, *stamp, what.of.file_key(path), candidates)
-    };
-    let on_sent = |known: &KnownFile| have.sent.lock().add(known.clone());
-    let taken = known.is_some().then_some(what.of.step);
-    // A batch that fails may have replaced some objects, so it has none that an earlier try has recorded.
-    let (small, single): (Vec<_>, Vec<_>) = listing
-        .files()
-        .filter(|(path, ..)| listing.stored(path).is_none())
-        .partition(|(path, _, stamp)| stamp.size <= SMALL_MAX && have.sent.lock().get(path).is_none());
-    let mut files: Vec<(u32, KnownFile)> = Vec::new();
-    for (path, mode, stamp) in listing.files() {
-        let Some(digest) = listing.stored(path) else { continue };
-        let mut candidates = wanted(path, mode, stamp, None).candidates.into_iter();
-        let same = candidates.find(|file| file.digest() == digest);
-        let missing = || taken.map_or_else(|| listing.changed(path), |step| CommitError::StepTaken { step });
-        files.push((mode, KnownFile { path: path.to_owned(), ..same.ok_or_else(missing)? }));
-    }
-    for is_copy in [false, true] {
-        let mut sending = Vec::new();
-        files.sort_by(|(_, a), (_, b)| a.path.cmp(&b.path));
-        for &(path, mode, stamp) in &single {
-            let original = copies.get(path);
-            if original.is_some() == is_copy {
-                let sent = original.and_then(|it| files.binary_search_by(|(_, file)| file.path.cmp(it)).ok());
-                sending.push(wanted(path, mode, stamp, sent.map(|at| files[at].1.clone())));
-            }
-        }
-        files.extend(send_each(store, &listing, sending, taken, &on_sent).await?);
-    }
-    let small: Vec<Wanted> =
-        small.iter().map(|&(path, mode, stamp)| wanted(path, mode, stamp, None)).collect();
-    files.extend(send_batches(store, &listing, small, taken, &on_sent).await?);
-    files.sort_by(|(_, a), (_, b)| a.path.cmp(&b.path));
+    let files =
+        Box::pin(store_files(store, what, &listing, Reusable { have, same_step: known.as_ref() })).await?;
     // 3. Check that no file has changed since the listing.
     let again = listing.clone();
     blocking(move || again.check()).await?;
@@ -211,9 +126,142 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
             ..Part::default()
         },
         mark: mark(&listing.entries),
-        base: Base::new(what.of, files.into_iter().map(|(_, file)| file)),
+        base: Base::new(what.of, files),
         warnings: listing.warnings.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// The stored files that a manifest may name.
+#[derive(Clone, Copy)]
+struct Reusable<'a> {
+    have: Have<'a>,
+    /// The step as it was stored before. No other file counts then.
+    same_step: Option<&'a Base>,
+}
+
+impl<'a> Reusable<'a> {
+    /// The earlier checkpoint whose files count.
+    fn base(self) -> Option<&'a Base> {
+        self.have.bases.first().filter(|_| self.same_step.is_none())
+    }
+
+    /// Whether no collection can remove this file of the base.
+    fn is_lasting(self, file: &KnownFile) -> bool {
+        self.have.bases.iter().skip(1).all(|base| base.names(&file.key))
+    }
+
+    /// The files that a path or a stamp suggests, the most likely one first.
+    fn candidates(self, listing: &Listing, path: &str, stamp: &Stamp) -> Vec<KnownFile> {
+        if let Some(same_step) = self.same_step {
+            return same_step.candidates(path, stamp).collect();
+        }
+        let sent = self.have.sent.lock().get(path).filter(|file| file.size == stamp.size).cloned();
+        let mut candidates = Vec::from_iter(sent);
+        if let Some(base) = self.base() {
+            let former = listing.former(path).and_then(|former| base.file(former));
+            let former = former.filter(|file| file.size == stamp.size).cloned();
+            candidates
+                .extend(base.candidates(path, stamp).chain(former).filter(|file| self.is_lasting(file)));
+        }
+        candidates
+    }
+
+    /// The files that may equal one that has to be read. Those of other ranks are left out, because a resume tells by
+    /// the key which rank a file belongs to.
+    fn by_content(self, listing: &Listing, rank: u32) -> ByContent {
+        let read = listing.files().filter(|(path, ..)| listing.stored(path).is_none());
+        let sizes: HashSet<u64> = read.map(|(_, _, stamp)| stamp.size).collect();
+        let files = self.base().into_iter().flat_map(|base| base.files());
+        let files = files.filter(|file| sizes.contains(&file.size) && is_uploaded_by(&file.key, rank));
+        ByContent::of(files.filter(|file| self.is_lasting(file)))
+    }
+}
+
+/// The files of a listing, by what their upload needs.
+#[derive(Default)]
+struct SortedFiles {
+    /// The snapshot does not hold them, because the store has them.
+    unchanged: Vec<KnownFile>,
+    /// The same, but a checkpoint without a verdict has moved them out of their packs.
+    endangered: Vec<KnownFile>,
+    originals: Vec<Wanted>,
+    /// Each with the path of its original.
+    copies: Vec<(Wanted, String)>,
+}
+
+impl SortedFiles {
+    fn of(
+        listing: &Listing,
+        reusable: Reusable<'_>,
+        mut copies: HashMap<String, String>,
+    ) -> Result<Self, CommitError> {
+        let mut sorted = Self::default();
+        for (path, _, stamp) in listing.files() {
+            let candidates = reusable.candidates(listing, path, stamp);
+            let Some(digest) = listing.stored(path) else {
+                let wanted = Wanted { path: path.to_owned(), stamp: *stamp, candidates };
+                match copies.remove(path) {
+                    Some(original) => sorted.copies.push((wanted, original)),
+                    None => sorted.originals.push(wanted),
+                }
+                continue;
+            };
+            if let Some(same) = candidates.into_iter().find(|file| file.digest() == digest) {
+                sorted.unchanged.push(KnownFile { path: path.to_owned(), ..same });
+            } else if let Some(same_step) = reusable.same_step {
+                return Err(CommitError::StepTaken { step: same_step.step });
+            } else {
+                let earlier = reusable.base().and_then(|base| base.file(path));
+                let earlier = earlier.filter(|file| file.size <= SMALL_MAX && file.digest() == digest);
+                sorted.endangered.push(earlier.ok_or_else(|| listing.changed(path))?.clone());
+            }
+        }
+        Ok(sorted)
+    }
+}
+
+/// Returns all files of the listing with their keys, in its order.
+async fn store_files(
+    store: &Store,
+    what: What<'_>,
+    listing: &Arc<Listing>,
+    reusable: Reusable<'_>,
+) -> Result<Vec<KnownFile>, CommitError> {
+    let on_sent = |files: &[KnownFile]| reusable.have.sent.lock().add(files);
+    let sender = Sender {
+        store,
+        listing,
+        folder: what.of.files_folder(),
+        packing: what.packing,
+        stored: Arc::new(reusable.by_content(listing, what.of.rank)),
+        taken: reusable.same_step.map(|base| base.step),
+        on_sent: &on_sent,
+    };
+    let listed = listing.clone();
+    let is_new = sender.taken.is_none();
+    let copies = if is_new { blocking(move || Ok(copies(&listed))).await? } else { HashMap::new() };
+    let SortedFiles { unchanged: mut files, mut endangered, originals, copies } =
+        SortedFiles::of(listing, reusable, copies)?;
+    // 1. The originals come before their copies, which can then name them.
+    files.extend(sender.send(originals).await?);
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let mut later = Vec::new();
+    for (mut copy, original) in copies {
+        if let Ok(at) = files.binary_search_by(|file| file.path.cmp(&original)) {
+            copy.candidates.insert(0, files[at].clone());
+        }
+        later.push(copy);
+    }
+    files.extend(sender.send(later).await?);
+    // 2. Leave the packs that are mostly unused. The files of another rank keep the keys that show their rank.
+    if is_new {
+        let mut sparse = sparse_packs(files.iter().map(|file| file.key.as_str()));
+        sparse.retain(|object| is_uploaded_by(object, what.of.rank));
+        endangered.extend(files.extract_if(.., |file| sparse.contains(FileKey::parse(&file.key).object)));
+        files.extend(sender.relocate(endangered).await?);
+    }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(files)
 }
 
 /// Large files that seem to be copies of other ones, with the paths of those. Many programs save
@@ -221,7 +269,7 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
 /// their upload fails. Blocks.
 fn copies(listing: &Listing) -> HashMap<String, String> {
     let mut by_size: HashMap<u64, Vec<(&str, &Stamp)>> = HashMap::new();
-    for (path, _, stamp) in listing.files().filter(|(_, _, stamp)| stamp.size >= COPY_MIN) {
+    for (path, _, stamp) in listing.files().filter(|(_, _, stamp)| stamp.size > SMALL_MAX) {
         by_size.entry(stamp.size).or_default().push((path, stamp));
     }
     let (mut originals, mut copies) = (HashMap::new(), HashMap::new());
@@ -236,160 +284,13 @@ fn copies(listing: &Listing) -> HashMap<String, String> {
     copies
 }
 
-/// Opens a file and compares it with its candidates. Returns the identical one too, if there is one.
-/// `taken` is the step if it was stored before, so that there must be one. Blocks.
-fn look(
-    listing: &Listing,
-    wanted: &Wanted,
-    taken: Option<u64>,
-) -> Result<(File, Option<KnownFile>), CommitError> {
-    let Wanted { row, stamp, candidates, .. } = wanted;
-    let changed = |_| listing.changed(&row.path);
-    let mut file = listing.open(&row.path, stamp)?;
-    for known in candidates {
-        if known.is(&file, stamp).map_err(changed)? {
-            let row =
-                FileRow { sha256: known.sha256, blake3: known.blake3, key: known.key.clone(), ..row.clone() };
-            let known = KnownFile::of(&row, &file, *stamp, now_ms()).map_err(changed)?;
-            return Ok((file, Some(known)));
-        }
-    }
-    if !candidates.is_empty() {
-        // A file that has changed meanwhile is no other content of the step.
-        file = listing.open(&row.path, stamp)?;
-    }
-    taken.map_or(Ok((file, None)), |step| Err(CommitError::StepTaken { step }))
-}
-
-/// Uploads those of the `files` that the store lacks. Returns all, in any order.
-pub(crate) async fn send_all(
-    store: &Store,
-    listing: &Arc<Listing>,
-    files: Vec<Wanted>,
-    on_sent: OnSent<'_>,
-) -> Result<Vec<KnownFile>, CommitError> {
-    let (small, large): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.stamp.size <= SMALL_MAX);
-    let mut sent = send_each(store, listing, large, None, on_sent).await?;
-    sent.extend(send_batches(store, listing, small, None, on_sent).await?);
-    Ok(sent.into_iter().map(|(_, file)| file).collect())
-}
-
-async fn send_each(
-    store: &Store,
-    listing: &Arc<Listing>,
-    files: Vec<Wanted>,
-    taken: Option<u64>,
-    on_sent: OnSent<'_>,
-) -> Result<Vec<(u32, KnownFile)>, CommitError> {
-    let mut sending = Vec::new();
-    for file in files {
-        sending.push((Load::of_upload(file.stamp.size), send_file(store, listing, file, taken, on_sent)));
-    }
-    store.transfer_all(FILES_AT_ONCE, sending).await
-}
-
-async fn send_batches(
-    store: &Store,
-    listing: &Arc<Listing>,
-    small: Vec<Wanted>,
-    taken: Option<u64>,
-    on_sent: OnSent<'_>,
-) -> Result<Vec<(u32, KnownFile)>, CommitError> {
-    let count = small.len();
-    let (mut sending, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (number, file) in small.into_iter().enumerate() {
-        bytes += file.stamp.size;
-        batch.push(file);
-        if bytes >= BATCH_BYTES || batch.len() == BATCH_FILES || number + 1 == count {
-            let load = Load::of_objects(batch.len(), bytes);
-            sending.push((load, send_batch(store, listing, std::mem::take(&mut batch), taken, on_sent)));
-            bytes = 0;
-        }
-    }
-    Ok(store.transfer_all(BATCHES_AT_ONCE, sending).await?.into_iter().flatten().collect())
-}
-
-/// Uploads a file unless the store has it. Returns it with its mode.
-async fn send_file(
-    store: &Store,
-    listing: &Arc<Listing>,
-    wanted: Wanted,
-    taken: Option<u64>,
-    on_sent: OnSent<'_>,
-) -> Result<(u32, KnownFile), CommitError> {
-    let (row, stamp, listed) = (wanted.row.clone(), wanted.stamp, listing.clone());
-    let mode = row.mode;
-    let hashes = wanted.hashes;
-    let (file, found) = blocking(move || look(&listed, &wanted, taken)).await?;
-    if let Some(found) = found {
-        return Ok((mode, found));
-    }
-    let reading =
-        file.try_clone().map_err(|source| CommitError::Read { path: row.path.clone().into(), source })?;
-    let digests = store.put_file(&row.key, reading, row.size, hashes).await;
-    // If the file changed while it was read, this is the reason to report, whatever the store
-    // returned.
-    if Stamp::of_file(&file).ok() != Some(stamp) {
-        return Err(listing.changed(&row.path));
-    }
-    let digests = digests?;
-    let row =
-        FileRow { sha256: digests.sha256, blake3: (row.size > SMALL_MAX).then_some(digests.blake3), ..row };
-    let listing = listing.clone();
-    let known = move || KnownFile::of(&row, &file, stamp, now_ms()).map_err(|_| listing.changed(&row.path));
-    let known = blocking(known).await?;
-    on_sent(&known);
-    Ok((mode, known))
-}
-
-/// As [`send_file`], for small files, which become durable together.
-async fn send_batch(
-    store: &Store,
-    listing: &Arc<Listing>,
-    batch: Vec<Wanted>,
-    taken: Option<u64>,
-    on_sent: OnSent<'_>,
-) -> Result<Vec<(u32, KnownFile)>, CommitError> {
-    let listing = listing.clone();
-    let read = blocking(move || {
-        let (mut old, mut new, mut objects) = (Vec::new(), Vec::new(), Vec::new());
-        for wanted in batch {
-            let (file, found) = look(&listing, &wanted, taken)?;
-            let Wanted { mut row, stamp, .. } = wanted;
-            if let Some(found) = found {
-                old.push((row.mode, found));
-                continue;
-            }
-            let mut bytes = vec![0; row.size as usize];
-            let read = file.read_exact_at(&mut bytes, 0);
-            row.sha256 = Some(sha256(&bytes));
-            let known = read.and_then(|()| KnownFile::of(&row, &file, stamp, now_ms()));
-            if Stamp::of_file(&file).ok() != Some(stamp) {
-                return Err(listing.changed(&row.path));
-            }
-            new.push((
-                row.mode,
-                known.map_err(|source| CommitError::Read { path: row.path.into(), source })?,
-            ));
-            objects.push((row.key, Bytes::from(bytes)));
-        }
-        Ok((old, new, objects))
-    });
-    let (mut files, new, objects) = read.await?;
-    store.put_all(objects).await.map_err(BlobError::from)?;
-    for (_, known) in &new {
-        on_sent(known);
-    }
-    files.extend(new);
-    Ok(files)
-}
-
-fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -> Manifest {
+fn manifest_of(what: &What<'_>, listing: &Listing, files: &[KnownFile]) -> Manifest {
     let mut manifest = Manifest::new(what.of, what.attempt);
-    let rows = files.iter().map(|(mode, file)| FileRow {
+    // Both are sorted by path.
+    let rows = files.iter().zip(listing.files()).map(|(file, (_, mode, _))| FileRow {
         path: file.path.clone(),
         size: file.size,
-        mode: *mode,
+        mode,
         sha256: file.sha256,
         blake3: file.blake3,
         key: file.key.clone(),
@@ -400,7 +301,6 @@ fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -
         manifest.habits.clone_from(&snapshot.habits);
         manifest.doubt.clone_from(&snapshot.doubt);
     }
-    // Both are sorted by path.
     manifest.times = listing.files().map(|(_, _, stamp)| stamp.modified).collect();
     let mut dir_times = Vec::new();
     for entry in &listing.entries {
@@ -419,10 +319,6 @@ fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -
     }
     manifest.times.append(&mut dir_times);
     manifest
-}
-
-fn now_ms() -> i64 {
-    i64::try_from(wall_ms()).unwrap_or(i64::MAX)
 }
 
 /// Runs file operations on a thread that may block. A comparison of contents ends with the commit.

@@ -21,6 +21,7 @@ use muster_format::Stored;
 use muster_format::Unreadable;
 use muster_host::attempt_processes::AttemptProcesses;
 use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::pack::Packing;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
 use muster_model::jobs::job_spec::CheckpointSpec;
@@ -159,12 +160,16 @@ pub struct KeptMore {
     /// Whether its results travel with its saves.
     #[serde(skip)]
     pub results_travel: bool,
-    /// Small files of its outputs are stored in packs.
+    /// Small files of its outputs and saves are stored in packs.
     #[serde(skip)]
     pub packs_files: bool,
 }
 
 impl KeptMore {
+    pub fn packing(&self) -> Packing {
+        if self.packs_files { Packing::Packs } else { Packing::Single }
+    }
+
     pub fn new(order: Option<&StartOrder>) -> Self {
         Self {
             exit_zero_is_done: order.is_some_and(|order| order.launch.process.exit_zero_is_done()),
@@ -365,6 +370,7 @@ impl Local {
             resumed: kept.resumed,
             highest_kept: more.highest_kept.max(kept.resumed),
             outlasts_deadline: more.outlasts_deadline,
+            packing: more.packing(),
             root: dirs.root,
             dir: dirs.ckpt,
             processes: AttemptProcesses::default(),

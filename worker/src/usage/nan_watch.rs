@@ -274,6 +274,7 @@ mod tests {
             dir: top.path().join("ckpt"),
             processes: AttemptProcesses::default(),
             outlasts_deadline: false,
+            packing: muster_model::artifacts::pack::Packing::Packs,
             results: None,
         };
         NanWatch::new(&whose, guarded.map(str::to_owned)).finish().0

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use muster_calls::jobs::CheckpointStep;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::command::{Command, Request};
 use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 use muster_model::jobs::checkpoint::{Checkpoint, manifest_key, prefix};
@@ -126,10 +127,11 @@ impl Service {
         let target = &found.target;
         let at = IndexRef::new(target.job, target.task.unwrap_or(TaskNo(0)), target.index.unwrap_or(0));
         call::reads(format!("checkpoint {step} of {id}"));
-        let gone = || -> ApiError {
+        let lacks = |what: &str| -> ApiError {
             let hint = format!("a newer one may have replaced it; see `muster checkpoint list {id}`");
-            ArtifactFault::unknown(format!("checkpoint {step} of {id} has no such part or file"), hint).into()
+            ArtifactFault::unknown(format!("checkpoint {step} of {id} has no {what}"), hint).into()
         };
+        let gone = || lacks("such part or file");
         let kept = self.forward.read(|state| {
             // An earlier revision that is pinned or read precedes the current one.
             let all = found.rows(state).checkpoints(at).iter();
@@ -142,14 +144,28 @@ impl Service {
             None => self.verified_manifest(at, &kept.ok_or_else(gone)?, rank).await?,
         };
         let key = key.ok_or_else(gone)?;
-        let size = self.store.look_at(&key).await?.ok_or_else(gone)?.size;
+        let FileKey { object, packed } = FileKey::parse(&key);
+        let key = object.to_owned();
+        let (start, end) = match (self.store.size_at(&key).await?, packed) {
+            (Some(size), None) => (0, size),
+            (Some(size), Some(packed)) if packed.range.end <= size => (packed.range.start, packed.range.end),
+            (Some(size), Some(packed)) => {
+                let reason = format!("it has {size} bytes, not {}", packed.pack_bytes);
+                return Err(StoreError::Damaged { key, reason }.into());
+            }
+            (None, None) => return Err(gone()),
+            (None, Some(_)) => return Err(lacks(&format!("pack {key}"))),
+        };
         let store = self.store.clone();
         let read = move |from: u64| {
             let (store, key) = (store.clone(), key.clone());
-            let range = from..size.min(from + PIECE_BYTES as u64);
+            let range = from..end.min(from + PIECE_BYTES as u64);
             async move { store.read_range(&key, range.start, range.end).await.map_err(ApiError::from) }
         };
-        Ok(stream::iter((offset..size).step_by(PIECE_BYTES)).map(read).buffered(READ_AHEAD).boxed())
+        Ok(stream::iter((start.saturating_add(offset)..end).step_by(PIECE_BYTES))
+            .map(read)
+            .buffered(READ_AHEAD)
+            .boxed())
     }
 
     /// The key of a manifest that has the digest in the log. `None` if no such part is kept.

@@ -8,6 +8,7 @@ use super::later_results::{self, NamedCapture};
 use crate::core_machine::CoreMachine;
 use crate::store::removed_jobs::kept_mark;
 use bytes::Bytes;
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::checkpoint::{
@@ -182,11 +183,8 @@ impl Later {
                     let bytes = store.get_at(&object.key).await?;
                     let Ok(read) = serde_json::from_slice::<Manifest>(&bytes) else { break };
                     // The old cluster may have stopped while it deleted the checkpoint.
-                    if read
-                        .files
-                        .iter()
-                        .any(|file| file.key.starts_with(&own_files) && !keys.contains(&file.key))
-                    {
+                    let mut objects = read.files.iter().map(|file| FileKey::parse(&file.key).object);
+                    if objects.any(|object| object.starts_with(&own_files) && !keys.contains(object)) {
                         break;
                     }
                     let size = read.files.iter().map(|file| file.size).fold(0, u64::saturating_add);

@@ -7,6 +7,7 @@ use crate::forward::Forward;
 use crate::store::past_jobs::{self, Expiry};
 use crate::store::removed_jobs::kept_mark;
 use crate::store::{Store, StoreError};
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::{Checkpoint, ObjectOrigin, manifest_key, prefix};
@@ -155,7 +156,13 @@ async fn sweep(store: &Store, at: IndexRef, kept: &[Checkpoint]) -> Result<(), S
             let key = manifest_key(at, checkpoint.token, checkpoint.step, rank, part.revision);
             let manifest: Manifest = serde_json::from_slice(&store.get_at(&key).await?)
                 .map_err(|error| StoreError::Damaged { key: key.clone(), reason: error.to_string() })?;
-            named.extend(manifest.files.into_iter().map(|file| file.key).chain([key]));
+            named.extend(
+                manifest
+                    .files
+                    .into_iter()
+                    .map(|file| FileKey::parse(&file.key).object.to_owned())
+                    .chain([key]),
+            );
         }
     }
     let listed = store.list(&prefix(at)).await?.into_iter().map(|(key, _)| key);

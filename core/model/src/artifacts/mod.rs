@@ -8,6 +8,7 @@ pub mod cache;
 pub mod cache_key;
 pub mod catalog;
 pub mod contract;
+pub mod file_key;
 pub mod late;
 pub mod outside;
 pub mod pack;

@@ -27,7 +27,8 @@ const FILE_WEIGHT: u64 = 1 << 10;
 
 const MAGIC: &[u8; 8] = b"MSTRPK\0\x01";
 const PREFIX_BYTES: usize = MAGIC.len() + size_of::<u32>();
-const MEMBER_BYTES: usize = size_of::<BlobId>() + size_of::<u32>();
+/// What a content adds to the head of its pack.
+pub const MEMBER_BYTES: usize = size_of::<BlobId>() + size_of::<u32>();
 /// Separates the IDs of packs from those of blobs, so that no file has the ID of a pack.
 const ID_CONTEXT: &str = "muster pack 1";
 

@@ -198,8 +198,10 @@ fn stash_replaces_the_download_of_intact_files_and_is_freed() {
     prints(&cluster, "checkpoint list 1", "#1");
     prints(&cluster, "logs 1 --stdout", "ready");
     let attempt = entries(cluster.dir.path().join("store/checkpoints/1/0/0")).next().unwrap();
-    let object = entries(attempt.join("1/rank-0")).find(|it| std::fs::read(it).unwrap() == b"reused\n");
-    std::fs::remove_file(object.unwrap()).unwrap();
+    let pack = entries(attempt.join("1/rank-0")).next().unwrap();
+    let stored = std::fs::read(&pack).unwrap();
+    let head = stored.strip_suffix(b"reused\nintact\n").unwrap();
+    std::fs::write(&pack, [head, &b"LOST!!\nintact\n"[..]].concat()).unwrap();
 
     muster(&cluster, "requeue 1");
 

@@ -9,6 +9,7 @@ pub mod gangs;
 mod last_saves;
 pub mod named;
 mod notices;
+mod packed_saves;
 pub mod restored_outputs;
 mod results;
 pub mod resume_command;

@@ -49,7 +49,8 @@ impl Watcher {
         }
         let capturer = &mut *self.capturer.borrow_mut();
         capturer.directory.prepare(&capturer.owned);
-        let mut capture = Capture { capturer, commits, snapshot, files, open: 0, nodes: BTreeMap::new() };
+        let mut capture =
+            Capture { capturer, commits, snapshot, files, open: 0, spool: None, nodes: BTreeMap::new() };
         let fingerprint = self.fill(&mut capture, candidate)?;
         let Capture { capturer, snapshot, files, .. } = capture;
         let still_mapped = self.writers.open.iter().filter(|(_, it)| it.is_mapped && !self.has_ended);

@@ -4,13 +4,14 @@
 use super::place::SavesRecord;
 use super::selection::{FolderListing, SelectedEntry};
 use crate::committed;
-use crate::known::Base;
+use crate::known::{Base, SMALL_MAX};
 use crate::listing::{Entry, Held, Kind, Stamp};
 use crate::saver::Whose;
 use crate::snapshot::PauseGate;
 use crate::snapshot::busy::BusyCopier;
 use crate::snapshot::held::{CopyDirectory, HeldFile, changed, is_full, open_original, whole_lines};
 use crate::snapshot::scan::Node;
+use crate::snapshot::spool::SpoolWriter;
 use muster_grading::names::FileClass;
 use muster_host::file_system::OpenFiles;
 use muster_model::jobs::checkpoint::Sha256;
@@ -156,6 +157,7 @@ pub(super) struct Capture<'a> {
     pub snapshot: Snapshot,
     pub files: SnapshotFiles,
     pub open: usize,
+    pub spool: Option<SpoolWriter>,
     /// The entries by their names in the checkpoint, as the folder has them.
     pub nodes: BTreeMap<String, Node>,
 }
@@ -216,7 +218,13 @@ impl Capture<'_> {
         // A program that saves for a stop exits during the copy, and the next attempt should not wait for the rest.
         let needs_copy = || commits.needs_copy(stamp.size, open, is_copied);
         let is_wanted = || needs_copy() && is_listed().is_some();
-        let copy = match needs_copy().then(|| self.capturer.directory.copy(&file, &stamp, &is_wanted)) {
+        let directory = &mut self.capturer.directory;
+        let copied = if stamp.size <= SMALL_MAX {
+            Some(directory.copy_small(&mut self.spool, &file, &stamp))
+        } else {
+            needs_copy().then(|| directory.copy(&file, &stamp, &is_wanted))
+        };
+        let copy = match copied {
             // Without space for a copy, the upload succeeds if it ends before the next save.
             Some(Err(error)) if !needs_copy() || (is_full(&error) && commits.can_stay_open(open)) => None,
             copy => copy.transpose()?,

@@ -3,7 +3,7 @@
 use super::place::{Place, Start, User, write_gang};
 use crate::done::newest_listed;
 use crate::fetch::unwritten;
-use crate::known::{Base, KnownFile};
+use crate::known::Base;
 use crate::restoring::parts::PartReader;
 use crate::restoring::plan::FolderPlan;
 use crate::resume_all::doubt_note;
@@ -200,7 +200,8 @@ impl Savers {
         to.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritten(&error))?;
         let fetcher = self.fetcher(of, self.stash_for(order.at, order.token).await);
         fetcher.fetch_tree(&tree, &sources, to).await?;
-        Ok((Base::new(of, tree.files.iter().map(KnownFile::untold)), tree.habits))
+        let base = Base::of_restored(of, &tree.files, to).map_err(|error| unwritten(&error))?;
+        Ok((base, tree.habits))
     }
 }
 

@@ -6,13 +6,14 @@ use crate::collect::Garbage;
 use crate::fetch::FILES_AT_ONCE;
 use crate::known::has_digest;
 use crate::manifest::{FileRow, Manifest, Of};
-use futures::{StreamExt, TryStreamExt, stream};
+use crate::packed::is_pack;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use muster_blobs::BlobError;
 use muster_model::jobs::checkpoint::Sha256;
 use muster_model::training::copies::{Duty, News, PartId, Question};
 use muster_proto::tasks;
 use muster_store::{Digest, Hashes};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -91,17 +92,28 @@ impl Shelf {
             Ok(_) | Err(BlobError::Missing { .. }) => {}
             Err(error) => return Err(error),
         }
-        let (mut seen, mut sending) = (HashSet::new(), Vec::new());
-        for row in &manifest.files {
-            if seen.insert(&row.key) {
-                sending.push(self.upload_file(&dir, row));
-            }
+        let mut sending = Vec::new();
+        for (file, row) in manifest.objects() {
+            sending.push(match file.packed {
+                Some(_) => self.upload_pack(&dir, file.object).left_future(),
+                None => self.upload_file(&dir, row).right_future(),
+            });
         }
         let intact: Vec<bool> = stream::iter(sending).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
         if intact.contains(&false) {
             return Ok(false);
         }
         self.store.put_at(&key, bytes.into()).await?;
+        Ok(true)
+    }
+
+    /// As [`Self::upload_file`].
+    async fn upload_pack(&self, dir: &Path, object: &str) -> Result<bool, BlobError> {
+        let Some(bytes) = readable(tokio::fs::read(dir.join(object)).await, dir)? else { return Ok(false) };
+        if !is_pack(object, &bytes) {
+            return Ok(false);
+        }
+        self.store.put_at(object, bytes.into()).await?;
         Ok(true)
     }
 

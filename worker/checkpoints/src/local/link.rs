@@ -6,6 +6,8 @@
 
 use super::shelf::{name, parse};
 use crate::manifest::{FileRow, MANIFEST_MAX, Of};
+use crate::packed::{PACK_PREFIX, is_pack};
+use muster_model::artifacts::pack::PACK_BYTES_MAX;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::checkpoint::step_prefix;
 use muster_model::training::copies::Peer;
@@ -170,9 +172,23 @@ impl Link {
 
     /// The bytes of the manifest, which the caller has to verify.
     pub async fn manifest(&mut self, of: Of) -> io::Result<Vec<u8>> {
-        let size = usize::try_from(self.request(&of.manifest_key()).await?).unwrap_or(usize::MAX);
-        if size > MANIFEST_MAX {
-            return Err(io::Error::other("the manifest is too large"));
+        self.whole(&of.manifest_key(), MANIFEST_MAX).await
+    }
+
+    /// The verified bytes of a pack.
+    pub async fn pack(&mut self, object: &str) -> io::Result<Vec<u8>> {
+        let bytes = self.whole(object, PACK_BYTES_MAX).await?;
+        if is_pack(object, &bytes) {
+            Ok(bytes)
+        } else {
+            Err(io::Error::other(format!("the copy of {object} is damaged")))
+        }
+    }
+
+    async fn whole(&mut self, key: &str, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let size = usize::try_from(self.request(key).await?).unwrap_or(usize::MAX);
+        if size > bytes_max {
+            return Err(io::Error::other(format!("{key} is too large")));
         }
         let mut bytes = vec![0; size];
         timeout(SILENCE, self.0.read_exact(&mut bytes)).await??;
@@ -217,7 +233,8 @@ pub(super) fn files_prefix(of: Of) -> String {
 }
 
 pub(super) fn is_file_of(of: Of, key: &str) -> bool {
-    key.strip_prefix(&files_prefix(of)).is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let Some(name) = key.strip_prefix(&files_prefix(of)) else { return false };
+    name.strip_prefix(PACK_PREFIX).unwrap_or(name).bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The lengths of the pieces of an object.

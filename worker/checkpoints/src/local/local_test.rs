@@ -7,6 +7,7 @@ use crate::sent::Sent;
 use crate::upload::What;
 use futures::FutureExt;
 use muster_blobs::Store;
+use muster_model::artifacts::pack::Packing;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::checkpoint::Part;
 use muster_model::training::copies::{Answer, Fallback, Holder, Peer, PeerPort};
@@ -48,7 +49,16 @@ async fn saved(top: &Path, stranger: Option<u64>) -> (Vec<Arc<Shelf>>, Part) {
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join("weights"), vec![7; 3_000_000]).unwrap();
     std::fs::write(dir.join("rng"), "42").unwrap();
-    let what = What { of: OF, attempt: 1, dir: &dir, path: &dir, held: None, results: None };
+    std::fs::write(dir.join("step"), "10").unwrap();
+    let what = What {
+        of: OF,
+        attempt: 1,
+        dir: &dir,
+        path: &dir,
+        held: None,
+        results: None,
+        packing: Packing::Packs,
+    };
     let part = shelves[0].save(what, &Mutex::new(Sent::load(top))).await.unwrap().part;
     (shelves, part)
 }
@@ -69,6 +79,25 @@ async fn local_copy_that_is_damaged_is_neither_resumed_nor_uploaded() {
         assert_eq!(shelf.upload(OF, part.manifest).await.unwrap(), is_intact);
         assert_eq!(store.exists_at(&OF.manifest_key()).await.unwrap(), is_intact);
     }
+}
+
+#[tokio::test]
+async fn local_pack_that_is_damaged_comes_from_the_peer() {
+    let top = tempfile::tempdir().unwrap();
+    let (shelves, part) = saved(top.path(), None).await;
+    let to = top.path().join("resume");
+    let objects = std::fs::read_dir(shelves[0].dir(OF).join(OF.files_folder())).unwrap().flatten();
+    let packs: Vec<_> = objects.filter(|it| it.file_name().to_string_lossy().starts_with("pack-")).collect();
+    std::fs::write(packs[0].path(), "damaged").unwrap();
+
+    let near = Nearest::of(shelves.first(), OF, &part);
+    Fetcher::plain(Duration::ZERO, &shelves[0].store, OF).fetch_part(near, &part, &to).await.unwrap();
+
+    assert_eq!(["rng", "step"].map(|name| std::fs::read_to_string(to.join(name)).unwrap()), ["42", "10"]);
+    for (shelf, is_intact) in shelves.iter().zip([false, true]) {
+        assert_eq!(shelf.upload(OF, part.manifest).await.unwrap(), is_intact);
+    }
+    Fetcher::plain(Duration::ZERO, &shelves[0].store, OF).fetch_part(None, &part, &to).await.unwrap();
 }
 
 #[tokio::test]

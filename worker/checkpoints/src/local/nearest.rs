@@ -3,10 +3,11 @@
 
 use super::link::{Hello, Link, Unreceived};
 use super::shelf::Shelf;
-use crate::fetch::unwritten;
+use crate::fetch::{ended, unwritten};
 use crate::manifest::{FileRow, Of, sha256};
+use crate::packed::{PackRead, Target, is_pack, pack_of, write_all};
 use bytes::Bytes;
-use muster_blobs::Store;
+use muster_blobs::{BlobError, Store};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::Part;
 use muster_model::training::copies::Question;
@@ -38,8 +39,14 @@ struct Remote {
     is_given_up: bool,
 }
 
-/// A file and its destination. `None` for the manifest.
-type Wanted<'a> = Option<(&'a FileRow, &'a Path)>;
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Manifest,
+    /// The key of its object.
+    Pack(&'a str),
+    /// With its destination.
+    File(&'a FileRow, &'a Path),
+}
 
 impl Nearest {
     /// `None` if only the store has the part.
@@ -57,12 +64,39 @@ impl Nearest {
         {
             return Some(bytes);
         }
-        Box::pin(self.read_remote(None)).await.ok()?.map(Bytes::from)
+        Box::pin(self.read_remote(Wanted::Manifest)).await.ok()?.map(Bytes::from)
     }
 
-    /// Writes a verified file to `to`. Returns whether a worker had it. A failure of this worker's disk is
-    /// an error, because the store would report the part as missing, and the checkpoint would be dropped.
-    pub async fn file(&self, row: &FileRow, digest: Digest, to: &Path) -> Result<bool, Outcome> {
+    /// Writes verified files of the object of `row`. Returns whether a worker had them. A failure of this worker's
+    /// disk is an error, because the store would report the part as missing, and the checkpoint would be dropped.
+    pub async fn files(&self, row: &FileRow, files: &[Target<'_>]) -> Result<bool, Outcome> {
+        if let Some(pack) = pack_of(files) {
+            let Some(bytes) = self.pack(&pack).await? else { return Ok(false) };
+            let contents = pack.cut(&bytes, 0).map_err(|error| ended(self.of, &BlobError::from(error)))?;
+            return write_all(files, contents).await.map(|()| true).map_err(|error| ended(self.of, &error));
+        }
+        for file in files {
+            if !self.file(row, file.digest, &file.to).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn pack(&self, pack: &PackRead) -> Result<Option<Bytes>, Outcome> {
+        let object = pack.object.as_str();
+        if let Some(own) = &self.own {
+            match own.get_at(object).await {
+                Ok(bytes) if is_pack(object, &bytes) => return Ok(Some(bytes)),
+                Ok(_) => tracing::warn!(object, "a local checkpoint is damaged; trying other copies"),
+                Err(error) => tracing::warn!(%error, "cannot read a local checkpoint; trying other copies"),
+            }
+        }
+        let read = Box::pin(self.read_remote(Wanted::Pack(object))).await;
+        read.map(|found| found.map(Bytes::from)).map_err(|error| unwritten(&error))
+    }
+
+    async fn file(&self, row: &FileRow, digest: Digest, to: &Path) -> Result<bool, Outcome> {
         if let Some(own) = &self.own {
             match muster_store::Store::get_file(own, &row.key, to, row.size, digest).await {
                 Ok(()) => return Ok(true),
@@ -70,7 +104,7 @@ impl Nearest {
                 Err(error) => tracing::warn!(%error, "cannot read a local checkpoint; trying other copies"),
             }
         }
-        let read = Box::pin(self.read_remote(Some((row, to)))).await;
+        let read = Box::pin(self.read_remote(Wanted::File(row, to))).await;
         read.map(|found| found.is_some()).map_err(|error| unwritten(&error))
     }
 
@@ -92,7 +126,8 @@ impl Nearest {
                 let Ok(mut link) = Link::dial(&self.shelf.key, peer, hello).await else { continue };
                 if let Some(bytes) = self.read(&mut link, wanted).await? {
                     // The files may follow much later, and the peer limits its connections.
-                    remote.link = (wanted.is_some() && self.part.files > 1).then_some(link);
+                    remote.link =
+                        (!matches!(wanted, Wanted::Manifest) && self.part.files > 1).then_some(link);
                     return Ok(Some(bytes));
                 }
             }
@@ -106,13 +141,21 @@ impl Nearest {
         Ok(None)
     }
 
-    /// The bytes of the manifest, or none for a file. `None` if the peer has failed.
+    /// The bytes of the manifest or a pack, or none for a file. `None` if the peer has failed.
     async fn read(&self, link: &mut Link, wanted: Wanted<'_>) -> io::Result<Option<Vec<u8>>> {
-        let Some((row, to)) = wanted else {
-            return Ok(link.manifest(self.of).await.ok().filter(|bytes| sha256(bytes) == self.part.manifest));
+        let received = match wanted {
+            Wanted::Manifest => {
+                return Ok(link
+                    .manifest(self.of)
+                    .await
+                    .ok()
+                    .filter(|bytes| sha256(bytes) == self.part.manifest));
+            }
+            Wanted::Pack(object) => link.pack(object).await.map_err(Unreceived::Peer),
+            Wanted::File(row, to) => link.file(row, to).await.map(|_| Vec::new()),
         };
-        match link.file(row, to).await {
-            Ok(_) => Ok(Some(Vec::new())),
+        match received {
+            Ok(bytes) => Ok(Some(bytes)),
             Err(Unreceived::Disk(error)) => Err(error),
             Err(Unreceived::Peer(error)) => {
                 tracing::info!(%error, "cannot read a checkpoint from another worker; trying other copies");

@@ -4,7 +4,6 @@ use super::link::{Hello, Link, SILENCE, files_prefix, is_file_of};
 use super::shelf::{INCOMING, Shelf, remove};
 use crate::manifest::{Manifest, Of};
 use muster_model::training::copies::Question;
-use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -68,7 +67,8 @@ impl Shelf {
             return Ok(());
         }
         let manifest = Manifest::decode(&bytes, of, None).map_err(io::Error::other)?;
-        if !manifest.keys().all(|key| is_file_of(of, key)) {
+        let objects = manifest.objects();
+        if !objects.iter().all(|(file, _)| is_file_of(of, file.object)) {
             return Err(io::Error::other("the manifest names a file of another part"));
         }
         if !self.has_room(manifest.size()) {
@@ -76,10 +76,14 @@ impl Shelf {
         }
         let files = staged.join(files_prefix(of));
         fs::create_dir_all(&files).await?;
-        let mut seen = HashSet::new();
-        for row in &manifest.files {
-            if seen.insert(&row.key) {
-                link.file(row, &staged.join(&row.key)).await.map_err(io::Error::other)?.sync_all().await?;
+        for (file, row) in objects {
+            let path = staged.join(file.object);
+            if file.packed.is_some() {
+                let pack = link.pack(file.object).await?;
+                fs::write(&path, pack).await?;
+                sync(&path).await?;
+            } else {
+                link.file(row, &path).await.map_err(io::Error::other)?.sync_all().await?;
             }
         }
         fs::write(staged.join(&key), bytes).await?;

@@ -4,7 +4,8 @@ use super::leaving::folders_of;
 use super::parts::PartReader;
 use super::stash::{FetchState, FileVersion, IndexStash};
 use super::verified::Verification;
-use crate::fetch::{FILES_AT_ONCE, Fetcher, WantedFile, unwritten};
+use crate::fetch::{EqualFiles, FILES_AT_ONCE, Fetcher, WantedFile, by_download, unwritten};
+use crate::packed::load_of;
 use crate::savers::Savers;
 use crate::snapshot::scan::scan;
 use muster_host::capacity::free_disk;
@@ -102,26 +103,36 @@ impl Savers {
         let _claim = self.stash.disk.claim(lacking, DownloadPurpose::Preparation).map_err(|_| no_room())?;
         stash.bytes.store(bytes, Relaxed);
         let fetcher = self.fetcher(reader.of, None);
+        wanted.retain(|file| stash.left_like(file).is_none());
+        let objects = by_download(&wanted);
         let mut downloads = Vec::new();
-        for file in &wanted {
-            if stash.left_like(file).is_none() {
-                downloads.push((
-                    muster_store::Load::of_download(file.row.size),
-                    fetch_file(&fetcher, stash, file),
-                ));
-            }
+        for contents in &objects {
+            let row = contents[0][0].row;
+            downloads.push((load_of(&row.key, row.size), fetch_contents(&fetcher, stash, contents)));
         }
         fetcher.store.transfer_all(FILES_AT_ONCE, downloads).await.map(drop)
     }
 }
 
-async fn fetch_file(fetcher: &Fetcher, stash: &IndexStash, file: &WantedFile<'_>) -> Result<(), Outcome> {
-    let digest = file.row.digest();
-    let mut state = stash.fetch_state(digest).lock_owned().await;
-    if matches!(*state, FetchState::Absent) {
-        let place = stash.place_of(digest);
-        fetcher.download(file, &place).await?;
-        let file = place.symlink_metadata().map_err(|error| unwritten(&error))?;
+/// Gets the contents of one object. Their order keeps two downloads from waiting for each other's locks.
+async fn fetch_contents(
+    fetcher: &Fetcher,
+    stash: &IndexStash,
+    contents: &[EqualFiles<'_>],
+) -> Result<(), Outcome> {
+    let mut states = Vec::new();
+    let mut files = Vec::new();
+    for equal in contents {
+        let digest = equal[0].row.digest();
+        let state = stash.fetch_state(digest).lock_owned().await;
+        if matches!(*state, FetchState::Absent) {
+            states.push(state);
+            files.push(equal[0].target(stash.place_of(digest)));
+        }
+    }
+    fetcher.download(contents[0][0], &files).await?;
+    for (mut state, target) in states.into_iter().zip(files) {
+        let file = target.to.symlink_metadata().map_err(|error| unwritten(&error))?;
         *state = FetchState::Present(Box::new(Verification { file, at: Instant::now() }));
     }
     Ok(())

@@ -126,6 +126,7 @@ async fn stash_gets_the_other_shards_while_the_own_rank_runs() {
         dir: gang.top.path().join("ckpt"),
         processes: muster_host::attempt_processes::AttemptProcesses::of(std::process::id()),
         outlasts_deadline: false,
+        packing: muster_model::artifacts::pack::Packing::Packs,
         results: None,
     });
     saver.has_restored.store(true, Relaxed);

@@ -16,6 +16,8 @@ pub(super) struct Garbage {
     /// The objects that may exist. It has those of earlier attempts and agents once they are listed.
     existing: BTreeSet<String>,
     is_listed: bool,
+    /// An upload has begun and not ended. Only a listing finds its objects.
+    is_uploading: bool,
     /// The last capture whose list is among them.
     expected: Option<u64>,
     /// The objects that the manifests name, as far as they were read or written.
@@ -29,17 +31,19 @@ impl Garbage {
             keys,
             existing: BTreeSet::new(),
             is_listed: false,
+            is_uploading: false,
             expected: None,
             named: BTreeMap::new(),
             last_upload: None,
         }
     }
 
-    /// Records what an upload of these `paths` may leave, also if it never ends.
-    pub fn expect<'a>(&mut self, snapshot: &ResultsSnapshot, paths: impl Iterator<Item = &'a String>) {
+    /// Records that an upload begins.
+    pub fn expect(&mut self, snapshot: &ResultsSnapshot) {
+        self.is_listed &= !self.is_uploading;
+        self.is_uploading = true;
         let keys = self.keys;
         let id = snapshot.id;
-        self.existing.extend(paths.map(|path| keys.file(id, path)));
         self.existing.insert(keys.document(id, Document::Manifest));
         for &serial in snapshot.serials.iter().filter(|serial| Some(**serial) > self.expected) {
             self.existing.insert(keys.document(ResultsId { serial, ..id }, Document::List));
@@ -48,6 +52,8 @@ impl Garbage {
     }
 
     pub fn uploaded(&mut self, id: ResultsId, objects: HashSet<String>) {
+        self.is_uploading = false;
+        self.existing.extend(objects.iter().cloned());
         self.named.insert(id, objects);
         self.last_upload = Some(id);
     }
@@ -71,10 +77,11 @@ impl Garbage {
             }
         }
         // 2. Find the other objects.
-        if !self.is_listed {
+        if !self.is_listed || self.is_uploading {
             let listed = store.list(&self.keys.prefix()).await?;
             self.existing.extend(listed.into_iter().map(|(key, _)| key));
             self.is_listed = true;
+            self.is_uploading = false;
         }
         let is_useless = |key: &&String| {
             let is_past = self.keys.capture_of(key).is_some_and(|id| id < reported);
@@ -104,6 +111,6 @@ impl Garbage {
         };
         let manifest = ResultsManifest::decode(&bytes, self.keys, id, None)
             .map_err(|bad| BlobError::Store(StoreError::Damaged { key, reason: bad.to_string() }))?;
-        Ok(Some(manifest.keys().map(str::to_owned).collect()))
+        Ok(Some(manifest.objects().map(str::to_owned).collect()))
     }
 }

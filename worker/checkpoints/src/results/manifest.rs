@@ -7,6 +7,7 @@ use crate::known::KnownFile;
 use crate::manifest::{BadManifest, is_plain, optional_hex, optional_sha256, sha256};
 use muster_grading::names::parent_of;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::checkpoint::Sha256;
@@ -69,6 +70,7 @@ pub(super) struct Origin {
 /// It has at least one hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredObject {
+    /// A [`FileKey`].
     pub key: String,
     #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_sha256")]
     pub sha256: Option<Sha256>,
@@ -127,9 +129,9 @@ impl RankKeys {
         format!("{}/{}", id.prefix(self.at, self.rank), document.name())
     }
 
-    /// The key of the file at `path`, if this capture uploads it. A retry overwrites it with the same bytes.
-    pub fn file(self, id: ResultsId, path: &str) -> String {
-        format!("{}/{}", id.prefix(self.at, self.rank), &sha256(path.as_bytes()).to_string()[..32])
+    /// The prefix of the objects that this capture uploads.
+    pub fn folder(self, id: ResultsId) -> String {
+        id.prefix(self.at, self.rank)
     }
 
     /// The capture that has uploaded an object. `None` if it is no object of this rank.
@@ -210,8 +212,9 @@ impl ResultsManifest {
         Ok(manifest)
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.files.values().filter_map(|file| Some(file.object.as_ref()?.key.as_str()))
+    /// The keys of the objects that have its files.
+    pub fn objects(&self) -> impl Iterator<Item = &str> {
+        self.files.values().filter_map(|file| Some(FileKey::parse(&file.object.as_ref()?.key).object))
     }
 
     fn check_paths(&self) -> Result<(), BadManifest> {

@@ -7,13 +7,13 @@ use super::placing::FetchedResults;
 use super::records;
 use super::recovery::{Recovered, Recovery, WHAT, is_lost};
 use crate::fetch::FILES_AT_ONCE;
+use crate::packed::{self, Target, by_object, load_of};
 use futures::future::BoxFuture;
 use muster_blobs::{BlobError, STORE_PATIENCE, Store, outage_reason, patiently};
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::training::results::RankResultsOrder;
-use muster_store::Load;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,12 +55,17 @@ impl Recipient {
         }
         // 2. Download the files. Each has the number of its place in the list as its name.
         let incoming = empty_incoming(&self.root).map_err(|error| unwritten(&error))?;
-        let mut downloads = Vec::new();
+        let mut wanted = Vec::new();
         for (number, (path, file)) in all.files.iter().enumerate() {
             let Some(object) = &file.object else { continue };
-            let size = file.content.size;
-            let download = download(store, path, object, size, incoming.join(number.to_string()));
-            downloads.push((Load::of_download(size), download));
+            let to = incoming.join(number.to_string());
+            let target = Target { key: &object.key, size: file.content.size, digest: object.digest(), to };
+            wanted.push((path.as_str(), target));
+        }
+        let mut downloads = Vec::new();
+        for files in by_object(wanted, |(_, target)| target.key) {
+            let (paths, targets): (Vec<_>, Vec<_>) = files.into_iter().unzip();
+            downloads.push((load_of(targets[0].key, targets[0].size), download(store, paths, targets)));
         }
         let lost = store.transfer_all(FILES_AT_ONCE, downloads).await.map_err(|error| unread(&error))?;
         // 3. What the store has lost is owed.
@@ -85,24 +90,31 @@ impl Recipient {
     }
 }
 
-/// Returns the path if the store has lost the file. The box keeps the futures of many files small.
+/// Downloads the files of one object, and returns the paths of those that the store has lost. The box keeps the futures
+/// of many objects small.
 fn download<'a>(
     store: &'a Store,
-    path: &'a str,
-    object: &'a StoredObject,
-    size: u64,
-    to: PathBuf,
-) -> BoxFuture<'a, Result<Option<String>, BlobError>> {
+    paths: Vec<&'a str>,
+    targets: Vec<Target<'a>>,
+) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
     Box::pin(async move {
-        let get = || store.get_file(&object.key, &to, (size, object.digest()));
-        match patiently(STORE_PATIENCE, WHAT, get).await {
-            Ok(()) => Ok(None),
-            Err(error) if is_lost(&error) => {
-                tracing::warn!(path, %error, "the store has lost a result; the task has to write it again");
-                Ok(Some(path.to_owned()))
+        let error = match patiently(STORE_PATIENCE, WHAT, || packed::download(store, &targets)).await {
+            Ok(()) => return Ok(Vec::new()),
+            Err(error) if is_lost(&error) => error,
+            Err(error) => return Err(error),
+        };
+        let mut lost = Vec::new();
+        if paths.len() == 1 || matches!(error, BlobError::Missing { .. }) {
+            tracing::warn!(path = paths[0], files = paths.len(), %error,
+                "the store has lost a result; the task has to write it again");
+            lost.extend(paths.into_iter().map(str::to_owned));
+        } else {
+            // A damaged pack still has its other files.
+            for (path, target) in paths.into_iter().zip(targets) {
+                lost.extend(download(store, vec![path], vec![target]).await?);
             }
-            Err(error) => Err(error),
         }
+        Ok(lost)
     })
 }
 

@@ -12,10 +12,11 @@ use muster_grading::End;
 use muster_host::attempt_processes::AttemptProcesses;
 use muster_host::file_clock::changed_at;
 use muster_host::task_paths::PLACED;
+use muster_model::artifacts::file_key::FileKey;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::flaw::Flaw;
 use muster_model::jobs::job_spec::CheckpointSpec;
-use muster_model::training::results::{RankResults, RankResultsOrder, StoredResults};
+use muster_model::training::results::{RankResults, RankResultsOrder, ResultsId, StoredResults};
 use muster_saving::results::CaptureOrder;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -80,6 +81,7 @@ impl Task {
             resumed: None,
             highest_kept: None,
             outlasts_deadline: false,
+            packing: muster_model::artifacts::pack::Packing::Packs,
             dir: root.join("ckpt"),
             root,
             processes: AttemptProcesses::default(),
@@ -99,7 +101,14 @@ impl Task {
         (attempt, line)
     }
 
-    /// The keys of the files of rank 0.
+    /// The key of a file of rank 0.
+    async fn key(&self, id: ResultsId, path: &str) -> String {
+        let bytes = self.store.get_at(&KEYS.document(id, Document::Manifest)).await.unwrap();
+        let manifest = ResultsManifest::decode(&bytes, KEYS, id, None).unwrap();
+        manifest.files[path].object.clone().unwrap().key
+    }
+
+    /// The keys of the objects of rank 0.
     async fn objects(&self) -> Vec<String> {
         let all = self.store.list(&KEYS.prefix()).await.unwrap();
         all.into_iter().map(|(key, _)| key).filter(|key| KEYS.document_at(key).is_none()).collect()
@@ -408,7 +417,11 @@ async fn debts_name_a_lost_object_and_all_files_of_an_outdated_capture() {
     first.write("work/a", "a");
     first.write("work/b", "b");
     let saved = first.save().await;
-    task.store.delete(vec![KEYS.file(saved.id, "work/a")]).await.unwrap();
+    let key = task.key(saved.id, "work/a").await;
+    let FileKey { object, packed } = FileKey::parse(&key);
+    let mut pack = task.store.get_at(object).await.unwrap().to_vec();
+    pack[packed.unwrap().range.start as usize] ^= 1;
+    task.store.put_at(object, pack.into()).await.unwrap();
     let (second, _) = task.resume(2, &[stored(saved)]).await;
     assert_eq!((second.read("work/b").as_deref(), second.owed()), (Some("b"), Some(("a".to_owned(), 1))));
 
@@ -450,14 +463,14 @@ async fn results_of_several_ranks_are_merged_and_a_conflict_is_a_debt() {
     assert_eq!((found, second.owed()), ([true, true, true, false], Some(("parts/conflict".to_owned(), 1))));
     // The file of the other rank becomes an object of this one.
     let saved = second.save().await;
-    assert!(task.objects().await.contains(&KEYS.file(saved.id, "work/parts/1")));
+    assert_eq!(KEYS.capture_of(&task.key(saved.id, "work/parts/1").await), Some(saved.id));
 }
 
 #[tokio::test]
 async fn collection_of_results_keeps_what_a_kept_capture_names() {
     let task = Task::new(&[], &[]);
     let mut first = task.attempt(1, 0);
-    first.write("out/steady", "s");
+    first.write("out/steady", &"s".repeat(1 << 20));
     let mut ids = Vec::new();
     for row in ["1\n", "2\n", "3\n"] {
         first.append("out/rows.csv", row);
@@ -474,8 +487,33 @@ async fn collection_of_results_keeps_what_a_kept_capture_names() {
     restarted.collect(&task.store, ids[2], &ids[1..]).await.unwrap();
     assert_eq!(task.objects().await.len(), 3);
     first.uploader.collect(&task.store, ids[2], &[]).await.unwrap();
-    assert_eq!(task.objects().await, [KEYS.file(ids[0], "out/steady"), KEYS.file(ids[2], "out/rows.csv")]);
+    assert_eq!(
+        task.objects().await,
+        [task.key(ids[2], "out/steady").await, task.key(ids[2], "out/rows.csv").await]
+    );
     assert_eq!(task.store.list(&KEYS.prefix()).await.unwrap().len(), 4, "with the list and the manifest");
+}
+
+#[tokio::test]
+async fn results_leave_a_pack_that_is_mostly_unused() {
+    let task = Task::new(&[], &[]);
+    let mut first = task.attempt(1, 0);
+    for number in 0..40 {
+        first.write(&format!("out/{number}"), &format!("{number:1000}"));
+    }
+    let before = first.save().await;
+    assert!(task.objects().await.len() < 4);
+    for number in 2..40 {
+        fs::remove_file(first.path(&format!("out/{number}"))).unwrap();
+    }
+
+    let saved = first.save().await;
+    first.uploader.collect(&task.store, saved.id, &[]).await.unwrap();
+
+    let objects = task.objects().await;
+    assert!(objects.iter().all(|key| KEYS.capture_of(key) != Some(before.id)), "{objects:?}");
+    let (second, _) = task.resume(2, &[stored(saved)]).await;
+    assert_eq!((second.read("out/1"), second.owed()), (Some(format!("{:1000}", 1)), None));
 }
 
 #[tokio::test]

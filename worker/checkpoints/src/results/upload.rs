@@ -9,10 +9,14 @@ use super::snapshot::{Content, ResultsSnapshot};
 use crate::known::KnownFile;
 use crate::listing::{Held, Listing};
 use crate::manifest::sha256;
-use crate::upload::{Wanted, blocking, send_all};
+use crate::packed::sparse_packs;
+use crate::sending::{Sender, Wanted};
+use crate::upload::blocking;
 use crate::{CommitError, Whose};
 use muster_blobs::{BlobError, Store};
 use muster_failpoint::{Point, hit};
+use muster_model::artifacts::file_key::FileKey;
+use muster_model::artifacts::pack::Packing;
 use muster_model::jobs::checkpoint::Sha256;
 use muster_model::training::results::{ResultsId, StoredResults};
 use parking_lot::Mutex;
@@ -27,9 +31,10 @@ pub(super) type Objects = Vec<(Beginning, StoredObject)>;
 pub(crate) struct ResultsUploader {
     keys: RankKeys,
     root: PathBuf,
+    packing: Packing,
     /// The objects of the last upload, or else of the restored results. `None` before the first upload.
     base: Option<Objects>,
-    /// The keys of the objects that were sent since. No collection removes them, because they are newer.
+    /// The keys of the files that were sent since. No collection removes them, because they are newer.
     sent: Mutex<HashSet<String>>,
     garbage: Garbage,
 }
@@ -56,6 +61,7 @@ impl ResultsUploader {
         Self {
             keys,
             root: whose.root.clone(),
+            packing: whose.packing,
             base: None,
             sent: Mutex::default(),
             garbage: Garbage::new(keys),
@@ -79,18 +85,31 @@ impl ResultsUploader {
             self.base = Some(blocking(read).await?);
         }
         let (wanted, held) = self.lacking(snapshot)?;
-        self.garbage.expect(snapshot, held.files.keys());
+        self.garbage.expect(snapshot);
         // 2. Send them. That frees their copies.
         let listing = Listing::held(&self.root, &self.root, held);
         let listing =
             Arc::new(listing.map_err(|source| CommitError::Read { path: self.root.clone(), source })?);
         let sent = &self.sent;
-        let on_sent = |known: &KnownFile| {
-            sent.lock().insert(known.key.clone());
-            *snapshot.files[&known.path].content.lock() = Content::Stored(StoredObject::of(known));
+        let on_sent = |files: &[KnownFile]| {
+            for known in files {
+                sent.lock().insert(known.key.clone());
+                *snapshot.files[&known.path].content.lock() = Content::Stored(StoredObject::of(known));
+            }
         };
-        let stored = send_all(store, &listing, wanted, &on_sent).await?;
-        stored.iter().for_each(on_sent);
+        let sender = Sender {
+            store,
+            listing: &listing,
+            folder: self.keys.folder(snapshot.id),
+            packing: self.packing,
+            stored: Arc::default(),
+            taken: None,
+            on_sent: &on_sent,
+        };
+        let stored = sender.send(wanted).await?;
+        on_sent(&stored);
+        Box::pin(leave_sparse_packs(&sender, snapshot)).await?;
+        drop(sender);
         drop(listing);
         // 3. Store the manifest.
         let manifest = self.manifest_of(snapshot)?;
@@ -107,7 +126,8 @@ impl ResultsUploader {
         store.put_at(&self.keys.document(snapshot.id, Document::Manifest), bytes.into()).await?;
         // 4. Later uploads build on this one. No await follows, so that the record cannot lag behind.
         self.record(&objects)?;
-        self.garbage.uploaded(snapshot.id, objects.iter().map(|(_, object)| object.key.clone()).collect());
+        self.garbage
+            .uploaded(snapshot.id, objects.iter().map(|(_, object)| object_of(&object.key)).collect());
         self.base = Some(objects);
         self.sent.get_mut().clear();
         Ok(StoredResults { id: snapshot.id, manifest: digest, size, files })
@@ -138,6 +158,7 @@ impl ResultsUploader {
             })?;
             needed.extend(objects.into_iter().map(|(_, object)| object.key));
         }
+        let needed: HashSet<String> = needed.iter().map(|key| object_of(key)).collect();
         self.garbage.collect(store, reported, kept, &needed).await
     }
 
@@ -163,16 +184,9 @@ impl ResultsUploader {
                 }
                 Content::Held(source) => {
                     // A file that was renamed or touched is compared, and not sent.
-                    let alike =
-                        by_content.get(&file.facts.content).map(|it| candidate(it, source.stamp.size));
-                    let key = self.keys.file(snapshot.id, path);
-                    wanted.push(Wanted::new(
-                        path,
-                        file.facts.mode,
-                        source.stamp,
-                        key,
-                        alike.into_iter().collect(),
-                    ));
+                    let alike = by_content.get(&file.facts.content);
+                    let candidates = Vec::from_iter(alike.map(|it| known(path, it, source.stamp.size)));
+                    wanted.push(Wanted { path: path.clone(), stamp: source.stamp, candidates });
                     held.files.insert(path.clone(), source.clone());
                 }
             }
@@ -204,9 +218,33 @@ impl ResultsUploader {
     }
 }
 
-fn candidate(object: &StoredObject, size: u64) -> KnownFile {
+/// Moves the files of a stored snapshot out of the packs that are mostly unused.
+async fn leave_sparse_packs(sender: &Sender<'_>, snapshot: &ResultsSnapshot) -> Result<(), CommitError> {
+    let mut files = Vec::new();
+    for (path, file) in &snapshot.files {
+        if let Content::Stored(object) = &*file.content.lock() {
+            files.push(known(path, object, file.facts.content.size));
+        }
+    }
+    let sparse = sparse_packs(files.iter().map(|file| file.key.as_str()));
+    files.retain(|file| sparse.contains(FileKey::parse(&file.key).object));
+    let moved = sender.relocate(files.clone()).await;
+    if matches!(moved, Err(CommitError::Changed { .. })) {
+        // The store has lost a pack, so the next capture reads the files.
+        for file in &files {
+            *snapshot.files[&file.path].content.lock() = Content::Absent;
+        }
+    }
+    moved.map(drop)
+}
+
+fn object_of(key: &str) -> String {
+    FileKey::parse(key).object.to_owned()
+}
+
+fn known(path: &str, object: &StoredObject, size: u64) -> KnownFile {
     KnownFile {
-        path: String::new(),
+        path: path.to_owned(),
         size,
         stamp: None,
         sample: Sha256::default(),

@@ -156,6 +156,7 @@ impl Uploads {
                 path: &path,
                 held: held.as_ref(),
                 results: Some(&namer),
+                packing: whose.packing,
             };
             match shelf {
                 Some(shelf) => Box::pin(shelf.save(what, &sent)).await,

@@ -7,6 +7,7 @@ use crate::results::ResultPlaces;
 use crate::sent::Sent;
 use muster_grading::names::FileClass;
 use muster_host::attempt_processes::AttemptProcesses;
+use muster_model::artifacts::pack::Packing;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_saving::{FolderLayout, Records, Setup};
@@ -28,6 +29,8 @@ pub struct Whose {
     pub highest_kept: Option<u64>,
     /// See [`Setup::outlasts_deadline`].
     pub outlasts_deadline: bool,
+    /// How its saves store small files.
+    pub packing: Packing,
     /// The attempt's directory, and its checkpoint directory.
     pub root: PathBuf,
     pub dir: PathBuf,

@@ -2,6 +2,7 @@
 //! which outlasts a rename or a removal. On NFS it would keep the program from removing its directory.
 
 use super::removal::OpenDirectory;
+use super::spool::{SpoolWriter, SpooledCopy};
 use crate::listing::Stamp;
 use rustix::fs::{Mode, OFlags, Timespec, Timestamps};
 use std::fs::File;
@@ -56,6 +57,7 @@ pub struct HeldFile {
 #[derive(Debug)]
 enum Content {
     Copy { dir: Arc<OpenDirectory>, name: String },
+    Spooled(SpooledCopy),
     Original(File),
 }
 
@@ -66,16 +68,21 @@ impl HeldFile {
     }
 
     pub(crate) fn is_copy(&self) -> bool {
-        matches!(self.content, Content::Copy { .. })
+        !matches!(self.content, Content::Original(_))
     }
 
-    /// Opens it for another reader, which has its own position.
+    pub(crate) fn spooled(&self) -> Option<&SpooledCopy> {
+        if let Content::Spooled(copy) = &self.content { Some(copy) } else { None }
+    }
+
+    /// Opens it for another reader, which has its own position. A [spooled](Self::spooled) copy has no file of its own.
     pub(crate) fn open(&self) -> rustix::io::Result<OwnedFd> {
         let how = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
         match &self.content {
             Content::Copy { dir, name } => {
                 rustix::fs::openat(&dir.fd, name.as_str(), how | OFlags::NOFOLLOW, Mode::empty())
             }
+            Content::Spooled(_) => Err(rustix::io::Errno::NOTSUP),
             Content::Original(file) => {
                 rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), how, Mode::empty())
             }
@@ -83,7 +90,10 @@ impl HeldFile {
     }
 
     pub(crate) fn digest(&self) -> io::Result<blake3::Hash> {
-        digest(&File::from(self.open()?))
+        match self.spooled() {
+            Some(copy) => Ok(blake3::hash(&copy.read()?)),
+            None => digest(&File::from(self.open()?)),
+        }
     }
 }
 
@@ -150,6 +160,34 @@ impl CopyDirectory {
         let _ = std::fs::remove_dir_all(&self.path);
     }
 
+    /// Creates the next file, and returns it with its name.
+    fn create_file(&mut self, dir: &OpenDirectory) -> io::Result<(String, File)> {
+        self.count += 1;
+        let name = self.count.to_string();
+        let how = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let file = rustix::fs::openat(&dir.fd, name.as_str(), how, Mode::RUSR | Mode::WUSR)?;
+        Ok((name, file.into()))
+    }
+
+    /// Copies a small file into the spool of a snapshot, or into a new one that takes its place.
+    pub fn copy_small(
+        &mut self,
+        spool: &mut Option<SpoolWriter>,
+        from: &File,
+        original: &Stamp,
+    ) -> io::Result<HeldFile> {
+        let writer = match spool.take().filter(SpoolWriter::has_room) {
+            Some(writer) => writer,
+            None => {
+                let dir = self.dir.clone().ok_or(io::ErrorKind::StorageFull)?;
+                let (name, file) = self.create_file(&dir)?;
+                SpoolWriter::new(dir, name, file)?
+            }
+        };
+        let copy = spool.insert(writer).add(from, original.size)?;
+        Ok(HeldFile { stamp: *original, content: Content::Spooled(copy) })
+    }
+
     /// Copies the first `original.size` bytes, and gives the copy the time of the original. `is_wanted` is asked
     /// between the pieces of a large file.
     pub fn copy(
@@ -164,10 +202,7 @@ impl CopyDirectory {
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.count += 1;
-        let name = self.count.to_string();
-        let how = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mut copy = File::from(rustix::fs::openat(&dir.fd, name.as_str(), how, Mode::RUSR | Mode::WUSR)?);
+        let (name, mut copy) = self.create_file(&dir)?;
         let mut held = HeldFile { stamp: *original, content: Content::Copy { dir, name } };
         from.rewind()?;
         let mut left = original.size;

@@ -16,6 +16,7 @@ mod removal;
 pub(crate) mod scan;
 #[cfg(test)]
 mod snapshot_test;
+pub(crate) mod spool;
 pub(crate) mod versions;
 pub(crate) mod writers;
 pub(crate) mod young;

@@ -12,7 +12,6 @@ use crate::run::attempt::{Phase, outcome};
 use crate::shim::client::{Exit, LaunchFailure};
 use crate::training::rank_failure;
 use muster_agent::Input;
-use muster_blobs::Packing;
 use muster_failpoint::{Point, pass};
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
@@ -185,7 +184,7 @@ impl ActionRunner {
             held,
         };
         let saved = checkpoint::last_of(local, exit);
-        let packing = if local.more.packs_files { Packing::Packs } else { Packing::Single };
+        let packing = local.more.packing();
         let (store, uploads) = (self.store.with_packing(packing), self.uploads.clone());
         supervise::spawn_vital(
             "attempt_end",

@@ -254,14 +254,16 @@ async fn download(
     let files = Download::begin(&manifests, staged.path().with_extension("new")).map_err(unwritten)?;
     let bar = progress::bar("checkpoint", files.size());
     // What a revision has changed is likely to change again, and its object is removed then.
-    let (changing, lasting): (Vec<_>, Vec<_>) = files.files().partition(|(key, _)| key.contains(".v"));
-    for (key, path) in changing.into_iter().chain(lasting) {
-        let mut file = File::create(path).map_err(unwritten)?;
+    let (changing, lasting): (Vec<_>, Vec<_>) =
+        files.pieces().into_iter().partition(|it| it.key.contains(".v"));
+    for mut piece in changing.into_iter().chain(lasting) {
+        let asked = request(0, Some(piece.key.clone()));
         let write = |bytes: &[u8]| {
             bar.inc(bytes.len() as u64);
-            file.write_all(bytes)
+            piece.write(bytes)
         };
-        read(client, request(0, Some(key.to_owned())), write).await?;
+        read(client, asked, write).await?;
+        piece.finish().map_err(unwritten)?;
     }
     bar.finish_and_clear();
     files.finish(&staged.path()).map_err(unwritten)?;
