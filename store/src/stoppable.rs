@@ -54,7 +54,8 @@ pub fn is_stopped() -> bool {
 }
 
 /// The flag of this thread, for further threads of its work.
-pub(crate) fn flag() -> Arc<AtomicBool> {
+#[must_use]
+pub fn flag() -> Arc<AtomicBool> {
     FLAG.with_borrow(Clone::clone).unwrap_or_default()
 }
 

@@ -1,23 +1,26 @@
 //! The commit of a working directory, which a job records.
 
-use crate::Workdir;
 use crate::select::repository::{git, output};
+use crate::{Selection, Workdir};
 use muster_model::artifacts::shipped_code::GitCommit;
 
 impl Workdir<'_> {
     /// The commit that is checked out. `None` if the directory is no part of one, or if git has no answer: a job
-    /// runs without that record.
+    /// runs without that record. `selection` saves a walk.
     #[must_use]
-    pub fn commit(&self) -> Option<GitCommit> {
+    pub fn commit(&self, selection: Option<&Selection>) -> Option<GitCommit> {
         let top = self.dir.canonicalize().ok()?;
         top.ancestors().find(|dir| dir.join(".git").exists())?;
         // The second name fails in a folder that only lies below a repository, such as one of a home directory.
         let ids = output(git(&top).args(["rev-parse", "HEAD", "HEAD:./"])).ok()?;
         // A new file only counts if it is shipped.
-        let has_new_file = Self { gitignore: true, ..*self }.select().ok()?.has_new_file;
-        let edited =
-            output(git(&top).args(["status", "--porcelain", "--untracked-files=no", "--", "."])).ok()?;
-        GitCommit::new(str::from_utf8(&ids).ok()?.lines().next()?, has_new_file || !edited.is_empty())
+        let has_new_file = match selection {
+            Some(selection) if self.gitignore => selection.has_new_file,
+            _ => Self { gitignore: true, ..*self }.select().ok()?.has_new_file,
+        };
+        let status = ["status", "--porcelain", "--untracked-files=no", "--", "."];
+        let is_modified = has_new_file || !output(git(&top).args(status)).ok()?.is_empty();
+        GitCommit::new(str::from_utf8(&ids).ok()?.lines().next()?, is_modified)
     }
 }
 
@@ -32,7 +35,9 @@ mod tests {
         let top = directory(&["train.py"]);
         let ignore = ["/out".to_owned()];
         let state = |dir: &Path| {
-            Workdir { dir, ignore: &ignore, gitignore: true, times: false }.commit().map(|it| it.is_modified)
+            Workdir { dir, ignore: &ignore, gitignore: true, times: false }
+                .commit(None)
+                .map(|it| it.is_modified)
         };
         git(top.path(), "init");
         assert_eq!(state(top.path()), None, "no commit yet");

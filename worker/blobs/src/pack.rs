@@ -3,9 +3,9 @@
 
 use crate::links::{Lead, Root, has_target};
 use crate::output::OutsideTarget;
-use crate::read::{Reader, modified};
+use crate::read::{Content, Reader, THREAD_BYTES, modified};
 use crate::select::History;
-use crate::{BlobError, Packed, Source, Warning, times};
+use crate::{BlobError, HashMemory, Packed, Selection, Source, Warning, parallel, times};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::names::stored;
 use muster_model::artifacts::tree::times::Modified;
@@ -19,10 +19,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use walkdir::WalkDir;
 
-/// The first line of a file that stands for a large one of Git LFS, and the maximum size of such a file.
-const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
-const LFS_POINTER_MAX: u64 = 1024;
-
+/// Number of files that a thread reads at once.
+const THREAD_FILES: usize = 16;
 /// The part of the list that the entries can take, bytes. The rest is for its head and the file of times.
 const ENTRIES_BYTES_MAX: u64 = LIST_BYTES_MAX as u64 - 4_096;
 
@@ -48,26 +46,42 @@ impl Workdir<'_> {
         if meta.is_dir() { Ok(()) } else { Err(BlobError::NotADirectory { path: self.dir.to_owned() }) }
     }
 
-    /// Packs what [`Self::select`] selects. Files that changed after `changing_since` are copied, because they may
-    /// change again before they are sent.
+    /// Selects and packs without remembered hashes.
+    #[cfg(test)]
+    pub(crate) fn pack(&self, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
+        self.pack_selected(&self.select()?, &HashMemory::default(), changing_since)
+    }
+
+    /// Packs what [`Self::select`] has selected, and reads only the files that `memory` lacks. Files that changed
+    /// after `changing_since` are copied, because they may change again before they are sent.
     ///
     /// # Errors
-    /// As for [`Self::select`], or a file cannot be read.
-    pub fn pack(&self, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
-        let mut selection = self.select()?;
-        let unmatched = selection.unmatched_patterns();
-        let mut packer = Packer::new(selection.root, false, changing_since);
+    /// A file cannot be read, or there are too many.
+    pub fn pack_selected(
+        &self,
+        selection: &Selection,
+        memory: &HashMemory,
+        changing_since: Option<SystemTime>,
+    ) -> Result<Packed, BlobError> {
+        let mut packer =
+            Packer::new(selection.root.clone(), false, Reader::new(changing_since, Some(memory)));
         packer.times = self.times;
-        packer.warnings = [selection.warnings, unmatched].concat();
-        for entry in &selection.entries {
-            let added = packer.add(&entry.place, &stored(&entry.name));
+        packer.warnings = [selection.warnings.clone(), selection.unmatched_patterns()].concat();
+        for (entry, meta) in selection.entries.iter().zip(selection.metadata()) {
+            let name = stored(&entry.name);
+            let added = match meta {
+                Some(meta) => packer.add_as(&entry.place, &name, meta),
+                // The second try has the error.
+                None => packer.add(&entry.place, &name),
+            };
             packer.tolerate(added.map(drop))?;
         }
+        packer.read_files()?;
         for history in &selection.histories {
             let sent: HashSet<&Path> = selection.entries.iter().map(|entry| entry.name.as_path()).collect();
             packer.history(history, &sent)?;
         }
-        if let Some(first) = packer.lfs_pointers.first().cloned() {
+        if let Some(first) = packer.lfs_pointers.iter().min().cloned() {
             packer.warnings.push(Warning::LfsPointers { first, count: packer.lfs_pointers.len() });
         }
         packer.finish(false)
@@ -82,6 +96,16 @@ pub fn pack(path: &Path) -> Result<Packed, BlobError> {
     pack_root(path, Root::of(path), None, &|_| None)
 }
 
+/// As [`pack`], but reads only the files that `memory` lacks.
+///
+/// # Errors
+/// As for [`pack`].
+pub fn pack_remembering(path: &Path, memory: &HashMemory) -> Result<Packed, BlobError> {
+    let mut packer = Packer::new(Root::of(path), true, Reader::new(None, Some(memory)));
+    let is_single = packer.add_root(path)?;
+    packer.finish(is_single)
+}
+
 /// As [`pack`], with the links of `root`. Files that changed after `changing_since` are copied.
 pub(crate) fn pack_root(
     path: &Path,
@@ -89,7 +113,7 @@ pub(crate) fn pack_root(
     changing_since: Option<SystemTime>,
     outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
-    let mut packer = Packer::new(root, true, changing_since);
+    let mut packer = Packer::new(root, true, Reader::new(changing_since, None));
     packer.outside = Some(outside);
     let is_single = packer.add_root(path)?;
     packer.finish(is_single)
@@ -97,7 +121,7 @@ pub(crate) fn pack_root(
 
 /// Finds the errors of [`pack_root`] that names and sizes show. No file is read.
 pub(crate) fn check_root(path: &Path, root: Root, outside: OutsideTarget<'_>) -> Result<(), BlobError> {
-    let mut packer = Packer::new(root, true, None);
+    let mut packer = Packer::new(root, true, Reader::default());
     packer.outside = Some(outside);
     packer.only_measures = true;
     packer.add_root(path).map(drop)
@@ -117,7 +141,7 @@ pub(crate) fn pack_parts(
     changing_since: Option<SystemTime>,
     outside: OutsideTarget<'_>,
 ) -> Result<Packed, BlobError> {
-    let mut packer = Packer::new(Root::default(), true, changing_since);
+    let mut packer = Packer::new(Root::default(), true, Reader::new(changing_since, None));
     packer.outside = Some(outside);
     packer.beyond_limit = Some(Vec::new());
     let mut missing = HashSet::new();
@@ -144,6 +168,13 @@ pub(crate) fn pack_parts(
     packer.finish(false)
 }
 
+/// A file that has its room in the list.
+struct Unread {
+    path: PathBuf,
+    name: String,
+    size: u64,
+}
+
 struct Packer<'a> {
     root: Root,
     outside: Option<OutsideTarget<'a>>,
@@ -158,7 +189,8 @@ struct Packer<'a> {
     listed: u64,
     /// The paths and places of the entries without room in the list. `None` if such an entry is an error.
     beyond_limit: Option<Vec<(String, PathBuf)>>,
-    reader: Reader,
+    reader: Reader<'a>,
+    unread: Vec<Unread>,
     entries: Vec<(Entry, Modified)>,
     blobs: BTreeMap<BlobId, Source>,
     warnings: Vec<Warning>,
@@ -166,12 +198,11 @@ struct Packer<'a> {
     copied: Vec<(String, PathBuf)>,
     /// Links into the directory: path, place on the disk, and target.
     links: Vec<(String, PathBuf, PathBuf)>,
-    /// Only those of a working directory.
     lfs_pointers: Vec<PathBuf>,
 }
 
-impl Packer<'_> {
-    fn new(root: Root, lenient: bool, changing_since: Option<SystemTime>) -> Self {
+impl<'a> Packer<'a> {
+    fn new(root: Root, lenient: bool, reader: Reader<'a>) -> Self {
         Self {
             root,
             outside: None,
@@ -180,7 +211,8 @@ impl Packer<'_> {
             only_measures: false,
             listed: 0,
             beyond_limit: None,
-            reader: Reader::new(changing_since),
+            reader,
+            unread: Vec::new(),
             entries: Vec::new(),
             blobs: BTreeMap::new(),
             warnings: Vec::new(),
@@ -198,8 +230,14 @@ impl Packer<'_> {
             drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
             self.walk(path, "")?;
             self.walk_copied()?;
+            self.read_files()?;
         } else if meta.is_file() {
             self.file(path, &stored(Path::new(path.file_name().unwrap_or_default())), &meta)?;
+            // No warning stands in for the only file.
+            if let Some(Unread { name, .. }) = self.unread.pop() {
+                let content = self.reader.read(path)?;
+                self.add_content(path, name, content);
+            }
         } else {
             return Err(BlobError::Special { path: path.to_owned() });
         }
@@ -262,7 +300,7 @@ impl Packer<'_> {
         let top = tempfile::tempdir().map_err(failed)?;
         history.write(top.path(), sent).map_err(failed)?;
         // The folder is deleted before its files are sent, so all of them are copied.
-        let reader = std::mem::replace(&mut self.reader, Reader::new(Some(SystemTime::UNIX_EPOCH)));
+        let reader = std::mem::replace(&mut self.reader, Reader::new(Some(SystemTime::UNIX_EPOCH), None));
         let name = stored(&history.name);
         self.walk(&top.path().join(".git"), &name)?;
         self.reader = reader;
@@ -301,16 +339,21 @@ impl Packer<'_> {
             return Err(BlobError::Stopped);
         }
         let meta = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?;
-        if times::is_left(path, name, &meta) {
+        self.add_as(path, name, &meta)
+    }
+
+    /// The same with the result of its `lstat`.
+    fn add_as(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<bool, BlobError> {
+        if times::is_left(path, name, meta) {
             return Ok(false);
         }
         let kind = meta.file_type();
         if kind.is_dir() {
-            self.dir(path, name, &meta)?;
+            self.dir(path, name, meta)?;
         } else if kind.is_symlink() {
-            return self.link(path, name, &meta);
+            return self.link(path, name, meta);
         } else if kind.is_file() {
-            self.file(path, name, &meta)?;
+            self.file(path, name, meta)?;
         } else {
             self.warnings.push(Warning::Special { path: path.to_owned() });
             return Ok(false);
@@ -374,12 +417,36 @@ impl Packer<'_> {
         if self.only_measures {
             return Ok(());
         }
-        let content = self.reader.read(path)?;
-        if !self.lenient
-            && content.size <= LFS_POINTER_MAX
-            && let Some((id, source)) = content.chunks.first()
-            && source.read(*id)?.starts_with(LFS_POINTER)
-        {
+        let content = match self.reader.recall(path, meta) {
+            Some(content) => content,
+            None if self.reader.has_memory() => {
+                self.unread.push(Unread { path: path.to_owned(), name: name.to_owned(), size: meta.len() });
+                return Ok(());
+            }
+            // A worker reads at once, because a task could replace a folder of this path by a link meanwhile.
+            None => self.reader.read(path)?,
+        };
+        self.add_content(path, name.to_owned(), content);
+        Ok(())
+    }
+
+    /// Reads the unread files in parallel. Large ones take turns, because each has all threads.
+    fn read_files(&mut self) -> Result<(), BlobError> {
+        let (mut files, large): (Vec<Unread>, Vec<Unread>) =
+            std::mem::take(&mut self.unread).into_iter().partition(|file| file.size <= THREAD_BYTES);
+        let reader = &self.reader;
+        let mut contents = parallel::map(&files, THREAD_FILES, |file| reader.read(&file.path));
+        contents.extend(large.iter().map(|file| reader.read(&file.path)));
+        files.extend(large);
+        for (file, content) in files.into_iter().zip(contents) {
+            let added = content.map(|content| self.add_content(&file.path, file.name, content));
+            self.tolerate(added)?;
+        }
+        Ok(())
+    }
+
+    fn add_content(&mut self, path: &Path, name: String, content: Content) {
+        if content.is_lfs_pointer {
             self.lfs_pointers.push(path.to_owned());
         }
         let chunks = content.chunks.iter().map(|(id, _)| *id).collect();
@@ -387,12 +454,12 @@ impl Packer<'_> {
             self.blobs.entry(id).or_insert(source);
         }
         let kind = EntryKind::File { size: content.size, chunks };
-        let entry = Entry { path: name.to_owned(), mode: content.mode, kind };
+        let entry = Entry { path: name, mode: content.mode, kind };
         self.entries.push((entry, content.modified));
-        Ok(())
     }
 
     fn finish(mut self, single: bool) -> Result<Packed, BlobError> {
+        debug_assert!(self.unread.is_empty());
         self.entries.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path));
         // A `config` that a pattern sends replaces the one that is produced.
         self.entries.dedup_by(|(a, _), (b, _)| a.path == b.path);

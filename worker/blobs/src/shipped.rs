@@ -1,8 +1,10 @@
 //! Finds out which files of a working directory a job gets, without reading them.
 
 use crate::select::Scope;
-use crate::{BlobError, Workdir};
+use crate::{BlobError, Selection, Workdir};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::Metadata;
 use std::path::{Component, Path, PathBuf};
 
 /// An amount of shipped files.
@@ -12,30 +14,22 @@ pub struct ShippedSize {
     pub bytes: u64,
 }
 
+/// The shipped files exceed a limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TooLarge {
+    /// The entry at the top with the largest share of it.
+    pub largest: PathBuf,
+}
+
 impl Workdir<'_> {
-    /// The entry at the top with the largest share of the `limit`, if the shipped files exceed that. The walk ends
-    /// there, because the directory can be of any size.
+    /// As [`Self::select`], unless the shipped files exceed the `limit`. The walk ends there, because the directory
+    /// can be of any size.
     ///
     /// # Errors
     /// As for [`Self::select`].
-    pub fn largest_beyond(&self, limit: ShippedSize) -> Result<Option<PathBuf>, BlobError> {
+    pub fn select_within(&self, limit: ShippedSize) -> Result<Result<Selection, TooLarge>, BlobError> {
         let selection = self.select_in(Scope::FilesUpTo(limit.files))?;
-        let mut total = ShippedSize::default();
-        let mut parts = BTreeMap::<PathBuf, ShippedSize>::new();
-        for file in selection.entries.iter().filter(|entry| entry.kind.is_file()) {
-            // Packing reports a file that cannot be read.
-            let bytes = file.place.metadata().map_or(0, |found| found.len());
-            for size in [&mut total, parts.entry(file.name.iter().take(1).collect()).or_default()] {
-                size.files += 1;
-                size.bytes += bytes;
-            }
-            if total.files > limit.files || total.bytes > limit.bytes {
-                let share =
-                    |size: &ShippedSize| if total.files > limit.files { size.files } else { size.bytes };
-                return Ok(parts.into_iter().max_by_key(|(_, size)| share(size)).map(|(name, _)| name));
-            }
-        }
-        Ok(None)
+        Ok(too_large(&selection, limit).map_or(Ok(selection), Err))
     }
 
     /// The first file below `folder` that is shipped. Hidden files, such as `.gitkeep`, do not count.
@@ -62,6 +56,26 @@ impl Workdir<'_> {
         let path = plain(path);
         Ok(self.select_in(Scope::Only(&path))?.entries.iter().any(|entry| entry.name == path))
     }
+}
+
+fn too_large(selection: &Selection, limit: ShippedSize) -> Option<TooLarge> {
+    let mut total = ShippedSize::default();
+    let mut parts = BTreeMap::<&OsStr, ShippedSize>::new();
+    let entries = selection.entries.iter().zip(selection.metadata());
+    for (file, meta) in entries.filter(|(entry, _)| entry.kind.is_file()) {
+        // Packing reports a file that cannot be read.
+        let bytes = meta.as_ref().map_or(0, Metadata::len);
+        for size in [&mut total, parts.entry(file.name.iter().next().unwrap_or_default()).or_default()] {
+            size.files += 1;
+            size.bytes += bytes;
+        }
+        if total.files > limit.files || total.bytes > limit.bytes {
+            let share = |size: &ShippedSize| if total.files > limit.files { size.files } else { size.bytes };
+            let (largest, _) = parts.into_iter().max_by_key(|(_, size)| share(size))?;
+            return Some(TooLarge { largest: largest.into() });
+        }
+    }
+    None
 }
 
 /// The path without `.`.

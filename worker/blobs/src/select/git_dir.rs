@@ -78,7 +78,7 @@ pub(super) fn is_produced(name: &OsStr) -> bool {
 
 /// Whether this is a private part of a bare repository, or of a `.git` with another name.
 pub(super) fn is_private_part(path: &Path) -> bool {
-    PRIVATE.iter().any(|part| path.ends_with(part))
+    path.file_name().is_some_and(|name| PRIVATE.iter().any(|part| name == *part))
         && ["HEAD", "objects", "refs"].iter().all(|part| path.with_file_name(part).exists())
 }
 

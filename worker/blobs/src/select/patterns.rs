@@ -35,7 +35,7 @@ impl Wish {
 }
 
 /// The patterns of `ignore`. They are relative to the working directory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct JobPatterns {
     all: Gitignore,
     /// Each pattern that has matched nothing so far.

@@ -101,7 +101,8 @@ pub(super) fn is_data_directory(dir: &Path) -> bool {
 
 /// Whether a well-known program keeps credentials under this path, whose last part is `name`.
 fn is_place_of_credentials(real: &Path, name: &str, is_dir: bool) -> bool {
-    let is_among = |ends: &[&str]| ends.iter().any(|end| real.ends_with(end));
+    // This runs for each file, and texts compare much faster than paths.
+    let is_among = |ends: &[&str]| ends.iter().any(|end| end.ends_with(name) && real.ends_with(end));
     is_among(CREDENTIAL_FOLDERS) || (!is_dir && (is_among(CREDENTIAL_FILES) || is_key(name)))
 }
 
@@ -109,6 +110,9 @@ fn is_place_of_credentials(real: &Path, name: &str, is_dir: bool) -> bool {
 fn is_key(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let (stem, end) = name.rsplit_once('.').unwrap_or((name.as_str(), ""));
+    if end != "json" && !stem.starts_with("id") {
+        return false;
+    }
     let words: Vec<&str> = stem.split(|c: char| !c.is_ascii_alphanumeric()).collect();
     let is_key = if end == "json" {
         let joined = words.concat();

@@ -4,11 +4,15 @@ use super::history::History;
 use super::patterns::{JobPatterns, RuleFiles};
 use super::walk;
 use crate::links::Root;
-use crate::{BlobError, Warning, Workdir};
-use std::fs::FileType;
+use crate::{BlobError, Warning, Workdir, parallel};
+use std::fs::{FileType, Metadata};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-/// The entries of a working directory that a job gets.
+/// Number of entries for which a thread calls `lstat` at once.
+const THREAD_ENTRIES: usize = 256;
+
+/// The entries of a working directory that a job gets. The checks of a submission share one, and so one walk.
 #[derive(Debug)]
 pub struct Selection {
     /// Each folder comes before its content.
@@ -22,6 +26,7 @@ pub struct Selection {
     /// Whether it has a file that git neither tracks nor ignores.
     pub(crate) has_new_file: bool,
     pub(super) patterns: JobPatterns,
+    pub(super) metadata: OnceLock<Vec<Option<Metadata>>>,
 }
 
 /// A file, a folder without its content, or a link.
@@ -89,8 +94,20 @@ impl Selection {
         self.entries.iter().filter(|entry| entry.kind.is_file()).map(|entry| entry.place.as_path())
     }
 
+    /// What the first `lstat` of each entry has returned. `None` if it has failed.
+    pub(crate) fn metadata(&self) -> &[Option<Metadata>] {
+        let look = |entry: &Selected| entry.place.symlink_metadata().ok();
+        self.metadata.get_or_init(|| parallel::map(&self.entries, THREAD_ENTRIES, look))
+    }
+
+    /// Names nothing at or below this relative path as withheld, because no task expects it.
+    pub fn excuse(&mut self, folder: &Path) {
+        let folder = crate::shipped::plain(folder);
+        self.withheld.retain(|entry| !entry.name.starts_with(&folder));
+    }
+
     /// Warnings about the patterns of the job that match nothing.
-    pub(crate) fn unmatched_patterns(&mut self) -> Vec<Warning> {
-        self.patterns.unmatched()
+    pub(crate) fn unmatched_patterns(&self) -> Vec<Warning> {
+        self.patterns.clone().unmatched()
     }
 }

@@ -14,6 +14,7 @@ use muster_model::artifacts::tree::names::stored;
 use std::collections::HashSet;
 use std::fs::FileType;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use walkdir::WalkDir;
 
 /// Number of folders below the top of a repository in which a build counts as its own, as in `packages/app`. Deeper
@@ -91,6 +92,7 @@ fn walked<'a>(
         root: Root::of(workdir.dir),
         has_new_file: false,
         patterns: JobPatterns::new(workdir.ignore)?,
+        metadata: OnceLock::new(),
     };
     let mut walk = Walk {
         workdir,
@@ -189,6 +191,9 @@ impl Walk<'_> {
 
     /// The path of an entry, written as the user has written that of the working directory.
     fn place(&self, real: &Path) -> PathBuf {
+        if self.workdir.dir.as_os_str() == self.top.as_os_str() {
+            return real.to_owned();
+        }
         real.strip_prefix(&self.top).map_or_else(|_| real.to_owned(), |below| self.workdir.dir.join(below))
     }
 
