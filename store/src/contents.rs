@@ -295,6 +295,14 @@ impl Contents {
 
     /// Reads one blob, or contents of one pack.
     async fn read(&self, ids: &[BlobId]) -> Result<Vec<Bytes>, StoreError> {
+        let read = self.read_either_form(ids).await;
+        if read.as_ref().is_err_and(StoreError::is_lost) {
+            self.0.store.end_epoch().await;
+        }
+        read
+    }
+
+    async fn read_either_form(&self, ids: &[BlobId]) -> Result<Vec<Bytes>, StoreError> {
         let Some(place) = self.0.places.get(&ids[0]) else {
             return Ok(vec![self.0.store.get(ids[0]).await?]);
         };

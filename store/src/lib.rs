@@ -12,7 +12,7 @@
 //! many · `disk` one sync for many · `reuse` blobs that exist · `digest`, `segments` hashes of files · `pace` parallel requests and their memory ·
 //! `foreign`, `outside` inputs of users · `target` a file that appears atomically · `calls` metrics · `error` ·
 //! `contents` the files of trees, in packs or as blobs · `reused_memory` the heap during large transfers ·
-//! `spool` small files of an upload that wait for their packs ·
+//! `spool` small files of an upload that wait for their packs · `epoch` how long a blob counts as present ·
 //! `stoppable` blocking work that ends with its caller · `limits` all constants.
 //!
 //! Out of scope: the keys and their meaning; failpoints, which each user of the store has itself.
@@ -24,6 +24,7 @@ mod copy;
 mod digest;
 mod disk;
 mod download;
+mod epoch;
 mod error;
 mod foreign;
 pub mod limits;
@@ -52,6 +53,7 @@ pub use address::{StoreConfig, StoreOptions};
 pub use calls::Calls;
 pub use contents::{Contents, Fetch};
 pub use digest::{Digest, Digests, Hashes};
+pub use epoch::Epoch;
 pub use error::StoreError;
 pub use listing::Listed;
 pub use marker::{Marker, expect_marker, inherit_store};

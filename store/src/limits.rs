@@ -40,10 +40,13 @@ pub const FETCH_TRIES: u32 = 2;
 pub const CALL_WITHIN: Duration = Duration::from_secs(120);
 /// Timeout for a list. A folder with a million objects has 1,000 pages in a bucket.
 pub const LIST_WITHIN: Duration = Duration::from_secs(600);
-/// Age from which a blob is renewed when a writer wants to use it again. Only blobs of at least
-/// [`REMOVE_AFTER_MIN`] are deleted, so a writer has a week from this answer until its job refers to
-/// the blob.
+/// A blob that a writer uses again is younger than this. Only blobs of at least [`REMOVE_AFTER_MIN`]
+/// are deleted, so a writer has a week from this answer until its job refers to the blob.
 pub const RENEW_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// For how long a blob that was found usable needs no further request.
+pub const EPOCH_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// Age from which a blob is renewed when a writer looks for it, so that [`RENEW_AFTER`] holds for a whole epoch.
+pub const REUSE_AGE_MAX: Duration = RENEW_AFTER.saturating_sub(EPOCH_MAX);
 /// Minimum age of objects that are deleted by age.
 pub const REMOVE_AFTER_MIN: Duration = Duration::from_secs(14 * 24 * 3_600);
 /// Minimum transfer rate. The timeout of a file transfer is [`CALL_WITHIN`] plus the time at this

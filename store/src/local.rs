@@ -5,7 +5,7 @@
 use crate::StoreError;
 use crate::copy::{CopyError, copy_out};
 use crate::digest::{Digest, Digests};
-use crate::limits::RENEW_AFTER;
+use crate::limits::REUSE_AGE_MAX;
 use crate::marker::{self, MARKER, Marker};
 use crate::parallel::fetch_file;
 use crate::private;
@@ -123,7 +123,7 @@ impl Local {
                 found => found?,
             };
             // A time in the future is one of a clock that is ahead.
-            let is_old = found.modified()?.elapsed().is_ok_and(|age| age >= RENEW_AFTER);
+            let is_old = found.modified()?.elapsed().is_ok_and(|age| age >= REUSE_AGE_MAX);
             let renew = || File::open(&place)?.set_modified(SystemTime::now());
             Ok(found.is_file() && found.len() > 0 && (!is_old || renew().is_ok()))
         };

@@ -2,7 +2,7 @@
 //! old one therefore renews it, and the deletion spares it until the writer's job refers to it.
 
 use crate::calls::Operation;
-use crate::limits::{CALL_WITHIN, LOOKS_AT_ONCE, LOOKS_TOGETHER, RENEW_AFTER, REQUESTS_MAX};
+use crate::limits::{CALL_WITHIN, LOOKS_AT_ONCE, LOOKS_TOGETHER, REQUESTS_MAX, REUSE_AGE_MAX};
 use crate::open::Backend;
 use crate::pace::{Direction, RequestSize};
 use crate::{Store, StoreError};
@@ -42,7 +42,7 @@ impl Store {
             // A time in the future is one of a clock that is ahead.
             let found = self.look_at(&key).await?.filter(|found| found.size > 0);
             let age = found.map(|found| found.modified.elapsed().unwrap_or_default());
-            return Ok(vec![age.is_some_and(|age| age < RENEW_AFTER)]);
+            return Ok(vec![age.is_some_and(|age| age < REUSE_AGE_MAX)]);
         };
         let paths = ids.iter().map(|id| self.path(&id.store_key())).collect();
         let found = self.call(Operation::Look, &key, CALL_WITHIN, local.reuse(paths, &key)).await?;

@@ -222,6 +222,7 @@ impl Store {
         if let Err(error) = self.rename(&key, &format!("damaged/{id}")).await {
             tracing::warn!(key, %error, "cannot move a damaged blob away; delete it, so that it is stored again");
         }
+        self.end_epoch().await;
         Err(StoreError::damaged(&key, "its content has another hash"))
     }
 

@@ -138,6 +138,8 @@ pub struct Loaded {
     pub gitignore: bool,
     /// Directory whose files are shipped in addition.
     pub added: Option<PathBuf>,
+    /// What [`Self::compare_with_here`] has selected of the directory to ship.
+    pub selection: Option<Box<muster_blobs::Selection>>,
 }
 
 impl Loaded {
@@ -145,7 +147,10 @@ impl Loaded {
     #[must_use]
     pub fn commit(&self) -> Option<muster_proto::api::GitCommit> {
         let dir = self.workdir.as_deref()?;
-        ship::commit(&ship::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false })
+        ship::commit(
+            &ship::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false },
+            self.selection.as_deref(),
+        )
     }
 
     /// Adds warnings about files and variables that the job does not get from this machine. Call it when no
@@ -172,7 +177,9 @@ impl Loaded {
         if let Some(dir) = &self.workdir {
             let files =
                 muster_blobs::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false };
-            let message = ignored::checked_warning(&files, ignored::PatternPlace::JobFile, Some(source))?;
+            let selection = files.select().map_err(|error| ship::unpackable(dir, &error))?;
+            let message = ignored::warning_of(&selection, dir, ignored::PatternPlace::JobFile, Some(source));
+            self.selection = Some(Box::new(selection));
             let old = stale::warnings(&self.spec, &files, ignored::PatternPlace::JobFile);
             let messages = message.into_iter().chain(old);
             self.warnings
@@ -309,6 +316,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
         ignore: job.ignore_globs(),
         gitignore: job.gitignore(),
         added: args.add_files.clone(),
+        selection: None,
         json: job.to_json(),
         spec: checked.spec,
         warnings: checked.warnings,

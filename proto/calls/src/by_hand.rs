@@ -22,7 +22,7 @@ pub(crate) static RULES: &[Rule] = &[
         verbs: &[],
         needs: SUBMIT,
         effect: Effect::Upload,
-        calls: &["Api/MissingBlobs", "Api/PutBlobs", "PUT /v1/workdirs"],
+        calls: &["Api/MissingBlobs", "Api/PutBlobs", "Api/PutTree", "PUT /v1/workdirs"],
     },
     change(&["cancel"], OWN_JOB, &["Api/Cancel", "POST /v1/jobs/{id}/cancel", "POST /v1/jobs/cancel"]),
     change(&["hold"], OWN_JOB, &["Api/Hold", "POST /v1/jobs/{id}/hold", "POST /v1/jobs/hold"]),

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::jobs::ship::unpackable;
 use crate::output::visible::visible;
-use muster_blobs::{IgnoredPath, Workdir};
+use muster_blobs::{IgnoredPath, Selection, Workdir};
 use muster_model::values::shell::in_quotes;
 use std::path::Path;
 
@@ -51,9 +51,20 @@ pub fn checked_warning(
     job_file: Option<&Path>,
 ) -> Result<Option<String>, Failure> {
     let selection = workdir.select().map_err(|error| unpackable(workdir.dir, &error))?;
+    Ok(warning_of(&selection, workdir.dir, place, job_file))
+}
+
+/// The same for a selection of `dir` that exists.
+#[must_use]
+pub fn warning_of(
+    selection: &Selection,
+    dir: &Path,
+    place: PatternPlace,
+    job_file: Option<&Path>,
+) -> Option<String> {
     let mut ignored = selection.ignored_data();
     if let Some(job_file) = job_file.and_then(|file| file.canonicalize().ok()) {
-        ignored.retain(|one| !workdir.dir.join(&one.shown).canonicalize().is_ok_and(|path| path == job_file));
+        ignored.retain(|one| !dir.join(&one.shown).canonicalize().is_ok_and(|path| path == job_file));
     }
     let (keys, ignored): (Vec<_>, Vec<_>) = ignored.into_iter().partition(is_like_key);
     let downloads = selection.downloaded_paths();
@@ -72,10 +83,10 @@ pub fn checked_warning(
         lines.push("pass values as variables and secrets".to_owned());
     }
     if lines.is_empty() {
-        return Ok(None);
+        return None;
     }
     lines.push("to end this warning, list what tasks do not need in .musterignore".to_owned());
-    Ok(Some(lines.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n  ")))
+    Some(lines.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n  "))
 }
 
 fn is_like_key(path: &IgnoredPath) -> bool {

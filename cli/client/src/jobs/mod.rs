@@ -23,5 +23,6 @@ pub mod stdin;
 pub mod store_wait;
 pub mod submit;
 pub mod summary;
+mod upload;
 pub mod waiting;
 pub mod watch;

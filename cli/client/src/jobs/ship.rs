@@ -1,19 +1,17 @@
-//! Uploads a directory. It is packed and hashed locally, and only blobs that the store lacks are
-//! sent. They are kept if the connection breaks, so a second try continues where the first one
-//! ended.
+//! Ships a directory or an artifact: packs it with the hashes of earlier commands, and tells the user about it.
+//! Out of scope: the calls of the upload.
 
 use super::store_wait;
+use super::upload::{Unshipped, Upload};
 use crate::failure::Failure;
 use crate::jobs::stdin;
 use crate::output::time::size;
-use crate::output::{self, progress};
-use crate::{Client, job_input};
-use indicatif::ProgressBar;
-use muster_blobs::{BlobError, Packed, Source, Warning, pack};
+use crate::{Client, job_input, output};
+use muster_blobs::{BlobError, HashMemory, Packed, Selection, Warning, pack};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::EntryKind;
 use muster_model::jobs::batch::ENVIRONMENT_FILE;
-use muster_proto::api::{Blob, BlobIds, GitCommit};
+use muster_proto::api::GitCommit;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
@@ -21,11 +19,6 @@ use std::time::{Duration, SystemTime};
 
 pub use muster_blobs::Workdir;
 
-/// Limits of one message, so that it has a few megabytes: IDs in a query, bytes and blobs in an
-/// upload.
-const IDS_MAX: usize = 50_000;
-const CALL_BYTES: usize = 8 << 20;
-const CALL_BLOBS: usize = 1_024;
 /// How often the directory is packed if its files change while they are sent.
 const PACKS_MAX: usize = 4;
 /// Some file systems count seconds, so files that changed shortly before count as changing too.
@@ -37,49 +30,44 @@ const ADDED: &str = ".muster-";
 /// Maximum number of warnings that are printed.
 const WARNINGS_MAX: usize = 10;
 
-/// Why a directory was not shipped.
-enum Unshipped {
-    File(BlobError),
-    Call(Failure),
-}
-
-impl From<BlobError> for Unshipped {
-    fn from(error: BlobError) -> Self {
-        Self::File(error)
-    }
-}
-
-impl From<Failure> for Unshipped {
-    fn from(failure: Failure) -> Self {
-        Self::Call(failure)
-    }
-}
-
 /// Packs a directory, uploads the missing blobs and returns the ID of the manifest.
 ///
 /// # Errors
 /// The directory does not exist or cannot be packed, the server rejects a call, or no coordinator
 /// is reachable.
 pub async fn workdir(client: &mut Client, workdir: &Workdir<'_>) -> Result<BlobId, Failure> {
-    workdir_with(client, workdir, None).await
+    workdir_with(client, workdir, None, None).await
 }
 
 /// Like [`workdir`], with the files in `more` in addition. It ships again if files change or disappear meanwhile.
+/// `selection` is the one that the checks of this submission have made.
 ///
 /// # Errors
 /// As for [`workdir`].
 pub async fn workdir_with(
     client: &mut Client,
     workdir: &Workdir<'_>,
+    selection: Option<&Selection>,
     more: Option<&Path>,
 ) -> Result<BlobId, Failure> {
     check(workdir.dir)?;
     let started = SystemTime::now() - COARSE;
+    let memory = HashMemory::of(workdir.dir);
     let mut packs = 0;
     loop {
         packs += 1;
-        match ship(client, workdir, more, (packs > 1).then_some(started)).await {
-            Err(Unshipped::File(error)) if error.is_change() && packs < PACKS_MAX => {}
+        let changing_since = (packs > 1).then_some(started);
+        let packed = pack_workdir(workdir, selection.filter(|_| packs == 1), more, &memory, changing_since);
+        // What was read stays known if the upload fails or is interrupted.
+        memory.save();
+        let shipped = match packed {
+            Ok(packed) => ship(client, workdir.dir, &packed, packs == 1).await,
+            Err(error) => Err(error.into()),
+        };
+        match shipped {
+            Err(Unshipped::File(error)) if error.is_change() && packs < PACKS_MAX => {
+                distrust(&memory, &error)
+            }
             Err(Unshipped::File(error)) => return Err(unpackable(workdir.dir, &error)),
             Err(Unshipped::Call(failure)) => return Err(store_wait::not_submitted(failure)),
             Ok(manifest) => return Ok(manifest),
@@ -89,8 +77,8 @@ pub async fn workdir_with(
 
 /// The commit that a job records for these files.
 #[must_use]
-pub fn commit(workdir: &Workdir<'_>) -> Option<GitCommit> {
-    workdir.commit().map(|commit| GitCommit { id: commit.id, is_modified: commit.is_modified })
+pub fn commit(workdir: &Workdir<'_>, selection: Option<&Selection>) -> Option<GitCommit> {
+    workdir.commit(selection).map(|commit| GitCommit { id: commit.id, is_modified: commit.is_modified })
 }
 
 /// The patterns without those for the content of a folder that has none. A job keeps such a pattern for its
@@ -108,14 +96,15 @@ pub fn patterns_in_use(dir: &Path, ignore: &[String]) -> Vec<String> {
     ignore.iter().filter(|pattern| !is_idle(pattern)).cloned().collect()
 }
 
-/// Uploads the missing blobs of an artifact.
+/// Uploads the missing objects of an artifact that was packed from `path`.
 ///
 /// # Errors
 /// A file has changed since it was packed, the server rejects a call, or no coordinator is reachable.
-pub async fn artifact(client: &mut Client, packed: &Packed) -> Result<(), Failure> {
-    let missing = missing(client, packed).await?;
-    send(client, "artifact", packed, &missing).await.map_err(|error| match error {
+pub async fn artifact(client: &mut Client, path: &Path, packed: &Packed) -> Result<(), Failure> {
+    let upload = Upload::plan(client, "artifact", path, packed).await?;
+    upload.send(client).await.map_err(|error| match error {
         Unshipped::File(error) => {
+            distrust(&HashMemory::of(path), &error);
             Failure::new("IO", error.to_string()).hint("repeat the command when no program writes the files")
         }
         Unshipped::Call(failure) => failure,
@@ -131,27 +120,41 @@ pub fn check(dir: &Path) -> Result<(), Failure> {
     workdir.check().map_err(|error| unpackable(dir, &error))
 }
 
-/// Packs and uploads once. `changing_since` is the start of the first try, if this is another one.
-async fn ship(
-    client: &mut Client,
-    workdir: &Workdir<'_>,
-    more: Option<&Path>,
-    changing_since: Option<SystemTime>,
-) -> Result<BlobId, Unshipped> {
-    let mut packed = workdir.pack(changing_since)?;
-    if let Some(more) = more {
-        packed = packed.with(pack(more)?).map_err(BlobError::from)?;
+/// Makes the next try read a file whose bytes differ from their hash, whatever its times say.
+fn distrust(memory: &HashMemory, error: &BlobError) {
+    if let BlobError::Changed { path } = error {
+        memory.forget(path);
+        memory.save();
     }
-    let missing = missing(client, &packed).await?;
-    if changing_since.is_none() {
-        print_warnings(&packed);
-        if let Some(text) = summary(&packed, &missing) {
+}
+
+/// `changing_since` is the start of the first try, if this is another one.
+fn pack_workdir(
+    workdir: &Workdir<'_>,
+    selection: Option<&Selection>,
+    more: Option<&Path>,
+    memory: &HashMemory,
+    changing_since: Option<SystemTime>,
+) -> Result<Packed, BlobError> {
+    let packed = match selection {
+        Some(selection) => workdir.pack_selected(selection, memory, changing_since)?,
+        None => workdir.pack_selected(&workdir.select()?, memory, changing_since)?,
+    };
+    match more {
+        Some(more) => Ok(packed.with(pack(more)?)?),
+        None => Ok(packed),
+    }
+}
+
+async fn ship(client: &mut Client, dir: &Path, packed: &Packed, is_first: bool) -> Result<BlobId, Unshipped> {
+    let upload = Upload::plan(client, "workdir", dir, packed).await?;
+    if is_first {
+        print_warnings(packed);
+        if let Some(text) = summary(packed, &upload.contents()) {
             output::talk(&text);
         }
     }
-    if !missing.is_empty() {
-        send(client, "workdir", &packed, &missing).await?;
-    }
+    upload.send(client).await?;
     Ok(packed.manifest)
 }
 
@@ -199,58 +202,9 @@ fn summary(packed: &Packed, missing: &[BlobId]) -> Option<String> {
     ))
 }
 
-async fn missing(client: &mut Client, packed: &Packed) -> Result<Vec<BlobId>, Failure> {
-    let all: Vec<BlobId> = packed.blobs.keys().copied().collect();
-    let mut missing = Vec::new();
-    for part in all.chunks(IDS_MAX) {
-        let ids = BlobIds { ids: part.iter().map(|id| id.0.to_vec().into()).collect() };
-        let asked = client.call(async |api| api.missing_blobs(ids.clone()).await);
-        let reply = store_wait::answer(asked).await?;
-        for id in reply.ids {
-            let id: [u8; 32] = id[..].try_into().map_err(|_| {
-                Failure::new("BAD_ANSWER", "the coordinator's response has an invalid blob ID")
-            })?;
-            missing.push(BlobId(id));
-        }
-    }
-    // The manifest is sent last, so that every blob it names exists before it.
-    missing.sort_by_key(|id| (*id == packed.manifest, *id));
-    Ok(missing)
-}
-
-async fn send(
-    client: &mut Client,
-    what: &'static str,
-    packed: &Packed,
-    missing: &[BlobId],
-) -> Result<(), Unshipped> {
-    let bar = progress(what, packed, missing);
-    let mut rest = missing;
-    while !rest.is_empty() {
-        let mut call = Vec::new();
-        let mut bytes = 0;
-        while let Some((id, after)) = rest.split_first() {
-            if bytes >= CALL_BYTES || call.len() >= CALL_BLOBS {
-                break;
-            }
-            let content = packed.read(*id)?;
-            bytes += content.len();
-            call.push(Blob { id: id.0.to_vec().into(), bytes: content });
-            rest = after;
-        }
-        client.call(async |api| api.put_blobs(tokio_stream::iter(call.clone())).await).await?;
-        bar.inc(bytes as u64);
-    }
-    bar.finish_and_clear();
-    Ok(())
-}
-
-fn progress(what: &'static str, packed: &Packed, missing: &[BlobId]) -> ProgressBar {
-    let sources = missing.iter().filter_map(|id| packed.blobs.get(id));
-    progress::bar(what, sources.map(|source: &Source| source.length() as u64).sum())
-}
-
-pub(crate) fn unpackable(dir: &Path, error: &BlobError) -> Failure {
+/// The failure for a directory that cannot be selected or packed.
+#[must_use]
+pub fn unpackable(dir: &Path, error: &BlobError) -> Failure {
     let failure = Failure::new("WORKDIR", format!("workdir {}: {error}", dir.display()));
     match (error, error.hint()) {
         (BlobError::Absent { .. } | BlobError::NotADirectory { .. }, _) => {
@@ -273,7 +227,7 @@ pub async fn ship_job(
     }
     let Some(dir) = &job.workdir else { return Ok((job.json.clone(), None)) };
     let files = Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times };
-    let shipped = workdir_with(client, &files, job.added.as_deref()).await?;
+    let shipped = workdir_with(client, &files, job.selection.as_deref(), job.added.as_deref()).await?;
     Ok((stating_gitignore(job.json.clone(), &files), Some(shipped)))
 }
 
@@ -297,6 +251,7 @@ pub fn stating_gitignore(json: String, files: &Workdir<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_blobs::Source;
     use muster_model::artifacts::tree::{Entry, Tree};
 
     #[test]

@@ -38,7 +38,7 @@ pub async fn ship(client: &mut Client, workdir: Option<&ship::Workdir<'_>>) -> R
         .await
         .map_err(|error| Failure::new("IO", format!("cannot read stdin: {error}")))??;
     match workdir {
-        Some(workdir) => ship::workdir_with(client, workdir, Some(&spool.dir)).await,
+        Some(workdir) => ship::workdir_with(client, workdir, None, Some(&spool.dir)).await,
         None => {
             let alone = ship::Workdir { dir: &spool.dir, ignore: &[], gitignore: false, times: false };
             ship::workdir(client, &alone).await

@@ -1,7 +1,7 @@
 //! `muster artifact put NAME PATH`: uploads a file or a directory as a new version.
 
 use super::change::ChangeArgs;
-use muster_blobs::{BlobError, Packed};
+use muster_blobs::{BlobError, HashMemory, Packed, pack_remembering};
 use muster_client::failure::{Done, Failure};
 use muster_client::global::Global;
 use muster_client::jobs::ship;
@@ -47,7 +47,7 @@ impl Args {
         let mut client = Client::new(global)?;
         let packed = pack(&self.path)?;
         let packed = if self.as_rest { as_rest(packed, &self.path)? } else { packed };
-        ship::artifact(&mut client, &packed).await?;
+        ship::artifact(&mut client, &self.path, &packed).await?;
         let request = PutArtifactRequest {
             request_id: self.change.request_id(),
             user: user(),
@@ -82,7 +82,10 @@ fn as_rest(mut packed: Packed, path: &Path) -> Result<Packed, Failure> {
 /// if a file would be missing.
 pub fn pack(path: &Path) -> Result<Packed, Failure> {
     let real = path.canonicalize().map_err(|error| Failure::io("read", path, &error))?;
-    let packed = muster_blobs::pack(&real).and_then(|packed| packed.without_times().map_err(BlobError::from));
+    let memory = HashMemory::of(&real);
+    let packed = pack_remembering(&real, &memory);
+    memory.save();
+    let packed = packed.and_then(|packed| packed.without_times().map_err(BlobError::from));
     let packed = packed.map_err(|error| Failure::new("IO", error.to_string()))?;
     if let Some(lost) = packed.warnings.iter().find(|warning| warning.is_loss()) {
         let hint = "nothing was uploaded; make the file readable, rename it, or move it away";

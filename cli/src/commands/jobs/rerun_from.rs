@@ -5,7 +5,7 @@ use super::init::place::presumed_workdir;
 use muster_client::change::keeps_times;
 use muster_client::failure::Failure;
 use muster_client::global::Global;
-use muster_client::job_input::ignored::{PatternPlace, checked_warning};
+use muster_client::job_input::ignored::{PatternPlace, warning_of};
 use muster_client::jobs::job_name::resolve_target;
 use muster_client::jobs::job_page::fetch;
 use muster_client::jobs::mutate::MutateArgs;
@@ -82,11 +82,12 @@ impl Changes {
             let ignore = ship::patterns_in_use(dir, &job.ignore);
             let gitignore = job.code.is_none_or(|code| code.gitignore);
             let files = ship::Workdir { dir, ignore: &ignore, gitignore, times: keeps_times(given) };
-            if let Some(warning) = checked_warning(&files, PatternPlace::JobFile, None)? {
+            let selection = files.select().map_err(|error| ship::unpackable(dir, &error))?;
+            if let Some(warning) = warning_of(&selection, dir, PatternPlace::JobFile, None) {
                 output::talk(&format!("warning: workdir: {warning}"));
             }
-            commit = ship::commit(&files);
-            workdir = ship::workdir(&mut client, &files).await?.0.to_vec();
+            commit = ship::commit(&files, Some(&selection));
+            workdir = ship::workdir_with(&mut client, &files, Some(&selection), None).await?.0.to_vec();
         }
         let request = RerunFromRequest {
             request_id: request_id(given),

@@ -247,9 +247,12 @@ impl Args {
         }
         let said = packages::check(&file, dir.as_deref())?;
         let mut ignore = file.ignore_globs();
+        let mut selection = None;
         if let Some(here) = &here {
-            here.warnings(&ignore)?.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
             ignore = ship::patterns_in_use(&here.place.root, &ignore);
+            for warning in here.warnings(&ignore, selection.insert(Box::new(here.select(&ignore)?))) {
+                output::talk(&format!("warning: {warning}"));
+            }
         }
         if !has_files && let Some(named) = named {
             output::talk(&format!(
@@ -271,17 +274,21 @@ impl Args {
         let of = |dir| ship::Workdir { dir, ignore: &ignore, gitignore, times };
         let files = dir.as_deref().map(of);
         if here.is_none()
-            && let Some(warning) =
-                files.and_then(|files| ignored::warning(&files, PatternPlace::Options, None))
+            && let Some(files) = &files
         {
-            output::talk(&format!("warning: {warning}"));
+            let selected = files.select().map_err(|error| ship::unpackable(files.dir, &error))?;
+            if let Some(warning) = ignored::warning_of(&selected, files.dir, PatternPlace::Options, None) {
+                output::talk(&format!("warning: {warning}"));
+            }
+            selection = Some(Box::new(selected));
         }
         if let Some(files) = &files {
             for warning in stale::warnings(&checked.spec, files, PatternPlace::Options) {
                 output::talk(&format!("warning: {warning}"));
             }
         }
-        let mut how = submit::How { commit: files.as_ref().and_then(ship::commit), ..submit::How::default() };
+        let commit = files.as_ref().and_then(|files| ship::commit(files, selection.as_deref()));
+        let mut how = submit::How { commit, ..submit::How::default() };
         if let Some(name) = &like {
             how.like = Some(resolve(&mut client, name).await?);
         }
@@ -301,11 +308,14 @@ impl Args {
             }
         } else {
             let shipped = match &files {
-                Some(files) => Some(ship::workdir(&mut client, files).await?),
+                Some(files) => {
+                    Some(ship::workdir_with(&mut client, files, selection.as_deref(), None).await?)
+                }
                 None => None,
             };
             (shipped, Interrupts::listen())
         };
+        drop(selection);
         // 3. Submit the job. An interrupt waits for its ID, because the job may already exist.
         let submitting = submit::submit(&mut client, &json, workdir, &id, how, !detach);
         let submitted = with_id(submitting, &mut interrupts).await;

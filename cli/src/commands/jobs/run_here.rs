@@ -3,12 +3,12 @@
 
 use super::init::place::{Place, is_too_wide};
 use super::init::shipping::{NONE, Shipping, Wishes, job_name};
-use muster_blobs::{ShippedSize, content_pattern};
+use muster_blobs::{Selection, ShippedSize, content_pattern};
 use muster_client::failure::Failure;
 use muster_client::job_input::ignored::{self, PatternPlace};
 use muster_client::jobs::own_paths::{self, Fate};
 use muster_client::jobs::sent_code::{in_environment, shared_folder};
-use muster_client::jobs::ship::{Workdir, patterns_in_use};
+use muster_client::jobs::ship::{Workdir, unpackable};
 use muster_client::output::time::size;
 use muster_client::output::visible::visible;
 use muster_job_file::{JobFile, OutputFile, RunOptions, WorkdirFile};
@@ -149,20 +149,25 @@ impl HereFolder {
         }
     }
 
-    /// What the job does not get although the folder has it. `ignore` has all patterns of the job.
+    /// What the job gets. `ignore` has its patterns.
     ///
     /// # Errors
-    /// The folder is too large.
-    pub fn warnings(&self, ignore: &[String]) -> Result<Vec<String>, Failure> {
+    /// The folder is too large, or cannot be read.
+    pub fn select(&self, ignore: &[String]) -> Result<Selection, Failure> {
         let files = Workdir { dir: &self.place.root, ignore, gitignore: self.gitignore, times: false };
-        // Shipping fails with the same error.
-        if !self.is_named
-            && let Ok(Some(largest)) = files.largest_beyond(SHIPPED_MAX)
-        {
-            return Err(too_large(&largest));
+        let selected = if self.is_named { files.select().map(Ok) } else { files.select_within(SHIPPED_MAX) };
+        let selected = selected.map_err(|error| unpackable(files.dir, &error))?;
+        let mut selection = selected.map_err(|beyond| too_large(&beyond.largest))?;
+        if let Some(saves) = &self.saves {
+            selection.excuse(saves);
         }
+        Ok(selection)
+    }
+
+    /// What the job does not get although the folder has it. `selection` was made with `ignore`.
+    pub fn warnings(&self, ignore: &[String], selection: &Selection) -> Vec<String> {
+        let files = Workdir { dir: &self.place.root, ignore, gitignore: self.gitignore, times: false };
         let mut all = self.notes.clone();
-        let mut listed = patterns_in_use(&self.place.root, ignore);
         if let Some(saves) = &self.saves {
             let first = |files: Workdir<'_>| files.first_shipped_in(saves).ok().flatten();
             if let (Some(save), None) =
@@ -174,10 +179,9 @@ impl HereFolder {
                     save.display()
                 )));
             }
-            listed.push(content_pattern(saves).trim_end_matches("/*").to_owned());
         }
-        all.extend(ignored::warning(&Workdir { ignore: &listed, ..files }, PatternPlace::Options, None));
-        Ok(all)
+        all.extend(ignored::warning_of(selection, files.dir, PatternPlace::Options, None));
+        all
     }
 }
 
@@ -351,7 +355,7 @@ mod tests {
             let here = HereFolder::of(Place::of(top.path()), &mut options, &words("python train.py"));
             assert_eq!((options.packages.as_deref(), options.strict), (Some("uv.lock"), Some(true)));
             assert_eq!(here.ignore, ["/out/*"]);
-            let said = here.warnings(&here.ignore).unwrap().join("\n");
+            let said = here.warnings(&here.ignore, &here.select(&here.ignore).unwrap()).join("\n");
             assert!(
                 said.contains("such as out/step-9.pt") && said.contains("do not get them: data/;"),
                 "{said}"
@@ -364,7 +368,8 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         std::fs::File::create(top.path().join("set.bin")).unwrap().set_len(SHIPPED_MAX.bytes + 1).unwrap();
         let here = HereFolder::of(Place::of(top.path()), &mut RunOptions::default(), &words("true"));
-        assert!(here.warnings(&[]).unwrap_err().hint.unwrap().contains("--ignore '/set.bin'"));
-        assert_eq!(here.warnings(&["/set.bin".to_owned()]), Ok(Vec::new()));
+        assert!(here.select(&[]).unwrap_err().hint.unwrap().contains("--ignore '/set.bin'"));
+        let ignore = ["/set.bin".to_owned()];
+        assert_eq!(here.warnings(&ignore, &here.select(&ignore).unwrap()), Vec::<String>::new());
     }
 }

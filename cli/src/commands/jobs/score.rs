@@ -344,7 +344,7 @@ async fn ship_key(client: &mut Client, key: String) -> Result<ShippedKey, Failur
 /// Uploads local rows as a version of a collection of the service, and returns its name.
 async fn upload(client: &mut Client, path: &Path, service: &ServiceDoc) -> Result<String, Failure> {
     let packed = put::pack(path)?;
-    ship::artifact(client, &packed).await?;
+    ship::artifact(client, path, &packed).await?;
     let request = PutArtifactRequest {
         request_id: request_id(None),
         user: user(),

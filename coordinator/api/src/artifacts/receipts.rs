@@ -1,38 +1,18 @@
 //! A hash opens a workdir only for the user who has uploaded it or may enter its job, and an artifact only in its
 //! namespace, although all share one store.
-//!
-//! Each blob that a user uploads gets a receipt: a small blob that follows from the blob's ID, the user, the
-//! namespace and the secret of the cluster. Without one, the blob counts as missing for that user. Nothing
-//! refers to a receipt, so the store deletes it like any unused upload.
 
 use crate::access::visible::sees_job;
 use crate::jobs::enter::{may_enter, may_enter_runs_of};
 use crate::service::Service;
-use bytes::Bytes;
 use muster_model::access::grants::Role;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::tree::{EntryKind, Manifest};
+use muster_model::artifacts::pack::Packing;
+use muster_model::artifacts::tree::Manifest;
+use muster_node::store::receipts::{Reach, Uploader};
 use muster_security::access::call;
 use muster_state::State;
 use muster_store::StoreError;
 use std::collections::BTreeSet;
-
-/// What a receipt confirms.
-#[derive(Clone, Copy)]
-enum Proof {
-    Blob,
-    /// A manifest with all its files.
-    Tree,
-}
-
-/// The keys of a caller's receipts. An upload names no namespace, so it gets the first key, which stands for
-/// all of the caller's namespaces together. The others are those of each one.
-struct Keys(Vec<[u8; 32]>);
-
-fn receipt(key: &[u8; 32], proof: Proof, id: BlobId) -> (BlobId, Bytes) {
-    let content = blake3::Hasher::new_keyed(key).update(&[proof as u8]).update(&id.0).finalize();
-    (BlobId::of(content.as_bytes()), Bytes::copy_from_slice(content.as_bytes()))
-}
 
 /// Whether this is the manifest of an artifact that the caller sees, or of the workdir of jobs that it may enter.
 fn is_referenced(state: &State, id: BlobId) -> bool {
@@ -54,77 +34,57 @@ fn is_referenced(state: &State, id: BlobId) -> bool {
 }
 
 impl Service {
-    /// `None` for a caller who may enter all jobs.
-    fn receipt_keys(&self) -> Option<Keys> {
-        let call = call::current().filter(|_| !call::has(Role::Admin, None))?;
+    /// The store as the caller sees it.
+    #[must_use]
+    pub fn uploader(&self) -> Uploader<'_> {
+        let (store, secret) = (&self.store, self.gate.secret());
+        let Some(call) = call::current().filter(|_| !call::has(Role::Admin, None)) else {
+            // No namespace has this name.
+            return Uploader { store, key: secret.receipt_key("", "*"), reach: Reach::All };
+        };
         let seen = call.caller.grants.iter().filter(|grant| grant.role.includes(Role::Contributor));
         let names: BTreeSet<&str> = seen.filter_map(|grant| grant.namespace.as_deref()).collect();
-        let (all, secret) = (Vec::from_iter(names.iter().copied()).join(","), self.gate.secret());
-        let scopes = std::iter::once(all.as_str()).chain(names.iter().copied().filter(|name| *name != all));
-        Some(Keys(scopes.map(|scope| secret.receipt_key(&call.caller.user, scope)).collect()))
+        let all = Vec::from_iter(names.iter().copied()).join(",");
+        let key = |scope: &str| secret.receipt_key(&call.caller.user, scope);
+        let others = names.iter().copied().filter(|name| *name != all).map(&key).collect();
+        Uploader { store, key: key(&all), reach: Reach::Own(others) }
     }
 
-    async fn have_receipts(&self, key: &[u8; 32], ids: &[BlobId]) -> Result<Vec<bool>, StoreError> {
-        self.store.reuse_all(&ids.iter().map(|id| receipt(key, Proof::Blob, *id).0).collect::<Vec<_>>()).await
-    }
-
-    /// For each blob, whether the caller can leave it out of an upload.
-    pub async fn known_blobs(&self, ids: &[BlobId]) -> Result<Vec<bool>, StoreError> {
-        let Some(Keys(keys)) = self.receipt_keys() else { return self.store.reuse_all(ids).await };
-        let receipts = self.have_receipts(&keys[0], ids).await?;
-        let own: Vec<BlobId> = ids.iter().zip(&receipts).filter_map(|(id, has)| has.then_some(*id)).collect();
-        let mut stored = self.store.reuse_all(&own).await?.into_iter();
-        Ok(receipts.into_iter().map(|has| has && stored.next() == Some(true)).collect())
-    }
-
-    /// Stores blobs that the caller has sent.
-    pub async fn upload_blobs(&self, mut blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
-        if let Some(Keys(keys)) = self.receipt_keys() {
-            let ids: BTreeSet<BlobId> = blobs.iter().map(|(id, _)| *id).collect();
-            blobs.extend(ids.into_iter().map(|id| receipt(&keys[0], Proof::Blob, id)));
-        }
-        self.store.put_blobs(blobs).await
+    /// Whether all members and workers read packs.
+    #[must_use]
+    pub fn takes_packs(&self) -> bool {
+        self.forward.read(|state| Packing::of(state.rules())) == Packing::Packs
     }
 
     /// Records that the caller may read all files of a manifest.
     pub(crate) async fn confirm_tree(&self, id: BlobId) -> Result<(), StoreError> {
-        let Some(Keys(keys)) = self.receipt_keys() else { return Ok(()) };
-        self.store.put_blobs(vec![receipt(&keys[0], Proof::Tree, id)]).await
+        self.uploader().confirm_tree(id).await
     }
 
     /// Whether the caller may name a manifest.
     pub(crate) async fn may_name(&self, id: BlobId) -> Result<bool, StoreError> {
-        let Some(Keys(keys)) = self.receipt_keys() else { return Ok(true) };
-        for key in &keys {
-            if self.store.exists(receipt(key, Proof::Tree, id).0).await? {
-                return Ok(true);
-            }
+        let uploader = self.uploader();
+        if uploader.is_confirmed(id).await? {
+            return Ok(true);
         }
-        let may = self.has_sent(&keys[0], id).await? || self.forward.read(|state| is_referenced(state, id));
+        let may = self.has_sent(&uploader, id).await? || self.forward.read(|state| is_referenced(state, id));
         if may {
-            self.confirm_tree(id).await?;
+            uploader.confirm_tree(id).await?;
         }
         Ok(may)
     }
 
     /// Whether a manifest and each blob that it names have receipts. A client can list any blob in one.
-    async fn has_sent(&self, key: &[u8; 32], id: BlobId) -> Result<bool, StoreError> {
-        if self.have_receipts(key, &[id]).await?.contains(&false) {
+    async fn has_sent(&self, uploader: &Uploader<'_>, id: BlobId) -> Result<bool, StoreError> {
+        if uploader.has_sent(&[id]).await?.contains(&false) {
             return Ok(false);
         }
         match Manifest::decode(&self.store.get(id).await?) {
-            Ok(Manifest::Parts(parts)) if self.have_receipts(key, &parts).await?.contains(&false) => {
-                return Ok(false);
+            Ok(Manifest::Whole(tree)) => uploader.has_sent_files(&tree).await,
+            Ok(Manifest::Parts(parts)) if !uploader.has_sent(&parts).await?.contains(&false) => {
+                uploader.has_sent_files(&self.tree(id).await?).await
             }
-            Ok(_) => {}
-            Err(_) => return Ok(false),
+            Ok(Manifest::Parts(_)) | Err(_) => Ok(false),
         }
-        let mut all = Vec::new();
-        for entry in self.tree(id).await?.entries {
-            if let EntryKind::File { chunks, .. } = entry.kind {
-                all.extend(chunks);
-            }
-        }
-        Ok(!self.have_receipts(key, &all).await?.contains(&false))
     }
 }

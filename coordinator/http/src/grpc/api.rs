@@ -297,4 +297,8 @@ impl api_server::Api for Grpc {
     async fn put_blobs(&self, call: Request<Streaming<Blob>>) -> Result<Response<BlobIds>, Status> {
         blobs::put(&self.0, call.into_inner()).await
     }
+
+    async fn put_tree(&self, call: Request<Streaming<TreePart>>) -> Result<Response<PutTreeReply>, Status> {
+        blobs::put_tree(&self.0, call.into_inner()).await
+    }
 }

@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use muster_api::service::Service;
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::pack::has_id;
 use muster_node::error::ApiError;
 use muster_node::store::patience::{deadline, patiently};
-use muster_proto::api::{Blob, BlobIds};
+use muster_node::store::tree_upload::{TreeProof, TreeState, TreeUpload};
+use muster_proto::api::{self, Blob, BlobIds, PutTreeReply, TreePart};
+use std::collections::BTreeMap;
 use tonic::{Response, Status, Streaming};
 
 /// Maximum number of blob IDs in a request.
@@ -31,13 +34,14 @@ pub async fn missing(service: &Service, ids: Vec<Bytes>) -> Result<Response<Blob
     }
     let until = deadline();
     patiently(until, || service.store.check_owner()).await.map_err(ApiError::from)?;
+    let uploader = service.uploader();
     let mut missing = Vec::new();
     for some in ids.chunks(BATCH_BLOBS) {
         let asked = some.iter().map(|bytes| blob_id(bytes)).collect::<Result<Vec<_>, _>>()?;
-        let found = patiently(until, || service.known_blobs(&asked)).await.map_err(ApiError::from)?;
+        let found = patiently(until, || uploader.known(&asked)).await.map_err(ApiError::from)?;
         missing.extend(some.iter().zip(found).filter(|(_, exists)| !exists).map(|(id, _)| id.clone()));
     }
-    Ok(Response::new(BlobIds { ids: missing }))
+    Ok(Response::new(BlobIds { ids: missing, takes_packs: service.takes_packs() }))
 }
 
 /// Stores the blobs.
@@ -47,20 +51,69 @@ pub async fn missing(service: &Service, ids: Vec<Bytes>) -> Result<Response<Blob
 pub async fn put(service: &Service, mut blobs: Streaming<Blob>) -> Result<Response<BlobIds>, Status> {
     let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
     while let Some(blob) = blobs.message().await? {
-        let id = blob_id(&blob.id)?;
-        if BlobId::of(&blob.bytes) != id {
-            return Err(ApiError::WrongBlob(id.to_string()).into());
-        }
+        let id = verified(&blob)?;
         bytes += blob.bytes.len();
         batch.push((id, blob.bytes));
         ids.push(blob.id);
         if bytes >= BATCH_BYTES || batch.len() >= BATCH_BLOBS {
-            service.upload_blobs(std::mem::take(&mut batch)).await.map_err(ApiError::from)?;
+            service.uploader().upload(std::mem::take(&mut batch)).await.map_err(ApiError::from)?;
             bytes = 0;
         }
     }
-    service.upload_blobs(batch).await.map_err(ApiError::from)?;
-    Ok(Response::new(BlobIds { ids }))
+    service.uploader().upload(batch).await.map_err(ApiError::from)?;
+    Ok(Response::new(BlobIds { ids, ..BlobIds::default() }))
+}
+
+/// Stores the new objects of a tree, and checks the others.
+///
+/// # Errors
+/// A message is invalid, the call has too many objects, or the store fails.
+pub async fn put_tree(
+    service: &Service,
+    mut parts: Streaming<TreePart>,
+) -> Result<Response<PutTreeReply>, Status> {
+    if !service.takes_packs() {
+        return Err(
+            ApiError::BadRequest("the cluster takes no packs until its upgrade ends".to_owned()).into()
+        );
+    }
+    let first = parts.message().await?.unwrap_or_default();
+    let manifest = blob_id(&first.manifest)?;
+    let previous = match first.previous {
+        Some(proof) => {
+            let objects = proof.objects.iter().map(|id| blob_id(id)).collect::<Result<Vec<_>, _>>()?;
+            Some(TreeProof { objects, seal: proof.seal })
+        }
+        None => None,
+    };
+    let (mut sent, mut bytes, mut next) = (BTreeMap::new(), 0, first.blob);
+    loop {
+        if let Some(blob) = next {
+            bytes += blob.bytes.len();
+            sent.insert(verified(&blob)?, blob.bytes);
+        }
+        if bytes > BATCH_BYTES || sent.len() > BATCH_BLOBS {
+            let message = format!("PutTree takes at most {BATCH_BLOBS} objects and {BATCH_BYTES} bytes");
+            return Err(ApiError::BadRequest(message).into());
+        }
+        let Some(part) = parts.message().await? else { break };
+        next = part.blob;
+    }
+    let on_wire = |ids: Vec<BlobId>| -> Vec<Bytes> { ids.iter().map(|id| id.0.to_vec().into()).collect() };
+    let state = service.uploader().put_tree(TreeUpload { manifest, previous, sent }).await?;
+    Ok(Response::new(match state {
+        TreeState::Complete(TreeProof { objects, seal }) => PutTreeReply {
+            proof: Some(api::TreeProof { objects: on_wire(objects), seal }),
+            missing: Vec::new(),
+        },
+        TreeState::Lacks(missing) => PutTreeReply { proof: None, missing: on_wire(missing) },
+    }))
+}
+
+/// The ID of a blob or a pack, if its bytes have it.
+fn verified(blob: &Blob) -> Result<BlobId, ApiError> {
+    let id = blob_id(&blob.id)?;
+    if has_id(&blob.bytes, id) { Ok(id) } else { Err(ApiError::WrongBlob(id.to_string())) }
 }
 
 /// The working directory of a request. `None` if it has none.

@@ -12,11 +12,13 @@ pub mod outage;
 pub mod past_jobs;
 pub mod patience;
 pub mod pruned_logs;
+pub mod receipts;
 pub mod records;
 mod references;
 pub(crate) mod removed_jobs;
 pub mod retention;
 pub mod room;
+pub mod tree_upload;
 pub mod usage;
 
 use crate::store::daily_backup::DailyBackup;
@@ -101,16 +103,24 @@ impl Store {
         patiently(deadline(), || self.put_blobs_once(blobs.clone())).await
     }
 
+    /// The same without a request for whether they exist, for blobs that are probably new.
+    async fn put_new_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
+        patiently(deadline(), || self.write_blobs(blobs.clone())).await
+    }
+
     async fn put_blobs_once(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
         // Existing blobs are not written, so no write would notice that the store belongs to another cluster.
         self.check_owner().await?;
         let ids: Vec<BlobId> = blobs.iter().map(|(id, _)| *id).collect();
         let found = self.reuse_all(&ids).await?;
         let missing = blobs.into_iter().zip(found).filter(|(_, exists)| !exists);
-        let missing: Vec<_> = missing.map(|((id, bytes), _)| (id.store_key(), bytes)).collect();
-        if !missing.is_empty() {
+        self.write_blobs(missing.map(|(blob, _)| blob).collect()).await
+    }
+
+    async fn write_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
+        if !blobs.is_empty() {
             pass(Point::StorePutBefore);
-            self.put_all(missing).await?;
+            self.put_all(blobs.into_iter().map(|(id, bytes)| (id.store_key(), bytes)).collect()).await?;
             pass(Point::StorePutAfter);
         }
         Ok(())

@@ -395,7 +395,11 @@ where
 pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
     let look =
         |id: BlobId| async move { Ok::<_, StoreError>(store.reuse(id).await? || store.exists(id).await?) };
-    has_all(content(store, manifest).await?, look).await
+    let is_complete = has_all(content(store, manifest).await?, look).await?;
+    if !is_complete {
+        store.end_epoch().await;
+    }
+    Ok(is_complete)
 }
 
 /// Renews all objects of a tree, also in a bucket, where old ones are written again. False if one is missing.

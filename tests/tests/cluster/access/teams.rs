@@ -348,7 +348,7 @@ fn hash_and_published_name_belong_to_their_namespace() {
 
     // Neither a guess of the content, nor an own list with the foreign chunk.
     let chunk = BlobId::of(b"private");
-    let asked = BlobIds { ids: vec![chunk.0.to_vec().into()] };
+    let asked = BlobIds { ids: vec![chunk.0.to_vec().into()], ..BlobIds::default() };
     assert_eq!([&ann, &bob, &eva].map(|user| user.grpc("MissingBlobs", &asked).ids.len()), [0, 1, 1]);
     let entries =
         vec![Entry { path: "g".into(), mode: 0o644, kind: EntryKind::File { size: 7, chunks: vec![chunk] } }];

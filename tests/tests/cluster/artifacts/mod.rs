@@ -10,6 +10,7 @@ mod job_outputs;
 mod lost_packs;
 mod outside;
 mod packs;
+mod previous_tree;
 mod prunes;
 pub mod small_files;
 pub mod store;

@@ -60,8 +60,8 @@ pub async fn put(
     if let Some(dir) = &job.workdir {
         // Without modification times, a new clone of the same files is the same version.
         let files = ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times: false };
-        commit = ship::commit(&files);
-        workdir.extend(ship::workdir_with(client, &files, job.added.as_deref()).await?.0);
+        commit = ship::commit(&files, None);
+        workdir.extend(ship::workdir_with(client, &files, None, job.added.as_deref()).await?.0);
     }
     let request = PutDefinitionRequest {
         request_id: request_id(id),
