@@ -37,8 +37,11 @@ impl Store {
         }
         // If another member does the same, one of the two epochs ends early.
         let name: [u8; 16] = rand::random();
-        self.put_at(KEY, Bytes::copy_from_slice(&name)).await?;
-        Ok(Epoch(name))
+        match self.put_at(KEY, Bytes::copy_from_slice(&name)).await {
+            Err(error) if !error.is_full() => Err(error),
+            // An epoch that a full store has refused ends at once, and a tree that exists can still be used.
+            Ok(()) | Err(_) => Ok(Epoch(name)),
+        }
     }
 
     /// Call it when a blob or a pack is missing or damaged, before that is reported.
