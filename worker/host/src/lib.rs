@@ -27,3 +27,4 @@ pub mod spare_disk;
 pub mod supervising;
 pub mod surroundings;
 pub mod task_paths;
+pub mod views;
