@@ -36,7 +36,7 @@ mod waiting;
 mod warning;
 mod watched;
 
-pub use cache::{Cache, CacheEntry, CacheUse, DiskUse};
+pub use cache::{Cache, CacheEntry, CacheUse, DiskUse, HeldTree};
 pub use changed::ChangedFiles;
 pub use downloads::Destination;
 pub use error::{BlobError, LinkFault, Trouble};

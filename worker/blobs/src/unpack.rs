@@ -20,11 +20,7 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-
-/// Threads that copy a tree, and the files for which each is worth its start.
-const COPY_THREADS: usize = 8;
-const FILES_PER_THREAD: usize = 64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Downloads `tree` from the store to `to`, which must not exist or must be an empty directory.
 ///
@@ -63,13 +59,6 @@ pub fn unpack_from(
     }
     make_links_and_modes(tree, &temporary.0)?;
     times::restore(tree, &temporary.0)?;
-    temporary.keep_as(to)
-}
-
-/// As [`unpack`], for [`copy`]: the file of the times stays, and the times are not set.
-pub(crate) async fn unpack_stored(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
-    let temporary = Temporary::beside(to)?;
-    download(tree, tree, &temporary.0, store).await?;
     temporary.keep_as(to)
 }
 
@@ -175,57 +164,19 @@ async fn write_all(writes: Vec<(Place, Bytes)>) -> Result<(), BlobError> {
     blocking(write).await.unwrap_or(Err(BlobError::Stopped))
 }
 
-/// Copies `tree` from the directory `from` of [`unpack_stored`] to `to`. Blocks. Calls `stopped`
-/// before each file.
-pub(crate) fn copy(
-    tree: &Tree,
-    from: &Path,
-    to: &Path,
-    stopped: impl Fn() -> bool + Sync,
-) -> Result<(), BlobError> {
-    let temporary = Temporary::beside(to)?;
-    make_dirs(tree, &temporary.0)?;
-    let files: Vec<&Entry> =
-        tree.entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File { .. })).collect();
-    let next = AtomicUsize::new(0);
-    let copy_some = || {
-        while let Some(entry) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if stopped() {
-                return Err(BlobError::Stopped);
-            }
-            let target = temporary.0.join(on_disk(&entry.path));
-            // The copy shares blocks if the file system supports it.
-            std::fs::copy(from.join(on_disk(&entry.path)), &target)
-                .map_err(BlobError::file("write", &target))?;
-            set_mode(&target, entry.mode)?;
-        }
-        Ok(())
-    };
-    std::thread::scope(|scope| {
-        let others = (files.len() / FILES_PER_THREAD).min(COPY_THREADS - 1);
-        let others: Vec<_> = (0..others).map(|_| scope.spawn(copy_some)).collect();
-        let copied = copy_some();
-        let joined = others.into_iter().map(|thread| thread.join().unwrap_or(Err(BlobError::Stopped)));
-        joined.fold(copied, Result::and)
-    })?;
-    make_links_and_modes(tree, &temporary.0)?;
-    times::restore(tree, &temporary.0)?;
-    temporary.keep_as(to)
-}
-
 pub(crate) fn create(path: &Path) -> Result<File, BlobError> {
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create_new(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
     options.open(path).map_err(BlobError::file("write", path))
 }
 
-fn reopen(path: &Path) -> Result<File, BlobError> {
+pub(crate) fn reopen(path: &Path) -> Result<File, BlobError> {
     let mut options = std::fs::OpenOptions::new();
     options.write(true).custom_flags(libc::O_NOFOLLOW);
     options.open(path).map_err(BlobError::file("write", path))
 }
 
-fn make_dirs(tree: &Tree, root: &Path) -> Result<(), BlobError> {
+pub(crate) fn make_dirs(tree: &Tree, root: &Path) -> Result<(), BlobError> {
     for entry in tree.entries.iter().filter(|e| e.kind == EntryKind::Dir) {
         let path = root.join(on_disk(&entry.path));
         std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(BlobError::file("make", &path))?;
@@ -235,7 +186,7 @@ fn make_dirs(tree: &Tree, root: &Path) -> Result<(), BlobError> {
 
 /// Creates links and sets modes last, because a directory may be read-only. The deepest entries
 /// come first.
-fn make_links_and_modes(tree: &Tree, root: &Path) -> Result<(), BlobError> {
+pub(crate) fn make_links_and_modes(tree: &Tree, root: &Path) -> Result<(), BlobError> {
     for entry in tree.entries.iter().rev() {
         let path = root.join(on_disk(&entry.path));
         if let Some(to) = entry.target() {
@@ -248,15 +199,15 @@ fn make_links_and_modes(tree: &Tree, root: &Path) -> Result<(), BlobError> {
     Ok(())
 }
 
-fn set_mode(path: &Path, mode: u32) -> Result<(), BlobError> {
+pub(crate) fn set_mode(path: &Path, mode: u32) -> Result<(), BlobError> {
     std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(BlobError::file("write", path))
 }
 
 /// A new directory next to a target. Removed unless it is kept.
-struct Temporary(PathBuf);
+pub(crate) struct Temporary(pub PathBuf);
 
 impl Temporary {
-    fn beside(to: &Path) -> Result<Self, BlobError> {
+    pub fn beside(to: &Path) -> Result<Self, BlobError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let parent = to.parent().unwrap_or(Path::new("."));
         std::fs::create_dir_all(parent).map_err(BlobError::file("make", parent))?;
@@ -268,7 +219,7 @@ impl Temporary {
         Ok(Self(path))
     }
 
-    fn keep_as(mut self, to: &Path) -> Result<(), BlobError> {
+    pub fn keep_as(mut self, to: &Path) -> Result<(), BlobError> {
         std::fs::rename(&self.0, to).map_err(BlobError::file("write", to))?;
         self.0.clear();
         Ok(())
@@ -303,7 +254,6 @@ mod tests {
         for (to, name) in [("../empty", "bin/link"), ("/etc/hosts", "bin/out"), ("../../x", "up")] {
             std::os::unix::fs::symlink(to, from.join(name)).unwrap();
         }
-        // Enough files for several threads.
         for n in 0..300 {
             std::fs::write(from.join(format!("bin/{n}")), n.to_string()).unwrap();
         }
@@ -322,12 +272,6 @@ mod tests {
         set_mode(&to.join("bin/deep"), 0o555).unwrap();
         assert!(!to.join(NAME).exists());
         assert_eq!(pack(&to).unwrap().manifest, packed.manifest);
-
-        let (cached, copied) = (top.path().join("cached"), top.path().join("copied"));
-        unpack_stored(&tree, &cached, &store).await.unwrap();
-        copy(&tree, &cached, &copied, || false).unwrap();
-        set_mode(&copied.join("bin/deep"), 0o555).unwrap();
-        assert_eq!(pack(&copied).unwrap().manifest, packed.manifest);
     }
 
     #[tokio::test]
@@ -339,8 +283,6 @@ mod tests {
         let packed = pack(&top.path().join("from")).unwrap();
         let to = top.path().join("work/to");
         assert!(matches!(unpack(&packed.tree, &to, &store).await, Err(BlobError::Missing { .. })));
-        let stopped = copy(&packed.tree, &top.path().join("from"), &to, || true);
-        assert!(matches!(stopped, Err(BlobError::Stopped)));
         assert_eq!(std::fs::read_dir(top.path().join("work")).unwrap().count(), 0);
     }
 }

@@ -49,7 +49,7 @@ impl Cache {
         for dir in [&shared, &entry.top] {
             fs::set_permissions(dir, Permissions::from_mode(0o711))?;
         }
-        fs::write(entry.top.join(HELD), "")?;
+        create_hold(&entry.top)?;
         Ok(entry)
     }
 
@@ -150,8 +150,7 @@ impl CacheEntry {
     /// # Errors
     /// Errors of the file system.
     pub fn hold(&self, attempt: &Path) -> io::Result<()> {
-        let link = attempt.join(format!("{}{}", Self::HOLD_PREFIX, self.id));
-        if link.exists() { Ok(()) } else { fs::hard_link(self.top.join(HELD), link) }
+        hold(&self.top, self.id, attempt)
     }
 }
 
@@ -176,6 +175,17 @@ pub(super) fn restore(shared: &Path, state: &mut State) {
             None => remove(&path),
         }
     }
+}
+
+/// Lets attempts hold the tree or entry in `top`.
+pub(super) fn create_hold(top: &Path) -> io::Result<()> {
+    fs::write(top.join(HELD), "")
+}
+
+/// Protects it from removal as long as the directory `holder` exists.
+pub(super) fn hold(top: &Path, id: BlobId, holder: &Path) -> io::Result<()> {
+    let link = holder.join(format!("{}{id}", CacheEntry::HOLD_PREFIX));
+    if link.exists() { Ok(()) } else { muster_host::views::hard_link(&top.join(HELD), &link) }
 }
 
 pub(super) fn is_held(top: &Path) -> bool {

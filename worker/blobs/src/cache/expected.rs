@@ -72,6 +72,7 @@ impl Cache {
             // The slot stays, because an attempt may wait for its lock.
             let slot = state.slots.entry(id).or_default();
             slot.bytes = 0;
+            slot.record = None;
             let inodes = std::mem::take(&mut slot.linked);
             state.linked.remove(&inodes);
         }

@@ -1,58 +1,45 @@
 //! Notices damage to cached files without reading them at each start. After their download or their hashes, the
 //! files get a seal: a digest of their sizes and times. Without a seal that holds, they are hashed again.
 //!
-//! - Sealed files have a modification time long ago. A write therefore changes it even within one tick of the file
+//! - Sealed files have a modification time in the past. A write therefore changes it even within one tick of the file
 //!   system's clock, and no time is compared with a clock. The ctime shows a program that sets it back later.
 //! - A seal holds only in its own boot. A power cut can destroy what was not synced, and a sync would delay starts.
 //! - A seal expires, because a fault of the disk changes no time.
 //!
 //! All functions block.
 
+use super::parallel::in_parallel;
 use crate::times;
 use muster_host::clock::boot_ms;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::tree::names::on_disk;
-use muster_model::artifacts::tree::{CHUNK_BYTES, EntryKind, Tree};
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use tokio_util::sync::CancellationToken;
 
 const NAME: &str = "seal";
-/// The modification time of sealed files, in seconds since 1970. It is even, so each file system can store it.
+/// The modification time of the file of an entry, in seconds since 1970. It is even, so each file system can store it.
 const SEALED_TIME: i64 = 1_000_000_000;
 const VALID_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The files of a tree or an entry of the cache.
+/// The files of a layer or of an entry of the cache.
 #[derive(Debug)]
 pub(super) struct SealedFiles {
     seal: PathBuf,
-    files: Vec<SealedFile>,
-}
-
-#[derive(Debug)]
-struct SealedFile {
-    path: PathBuf,
-    size: u64,
+    files: Vec<PathBuf>,
+    /// The time that a seal gives them. `None` if they keep their own.
+    time: Option<i64>,
 }
 
 impl SealedFiles {
-    /// Those of the tree with the directory `top`. Its directories and links are made from the manifest.
-    pub fn of_tree(top: &Path, tree: &Tree) -> Self {
-        let root = top.join(super::TREE);
-        let files = tree.entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File { .. }));
-        let files =
-            files.map(|entry| SealedFile { path: root.join(on_disk(&entry.path)), size: entry.size() });
-        Self { seal: top.join(NAME), files: files.collect() }
+    /// The entries of the layer of the tree with the directory `top`.
+    pub fn of_layer(top: &Path, files: Vec<PathBuf>) -> Self {
+        Self { seal: top.join(NAME), files, time: None }
     }
 
-    /// The only file of the entry with the directory `top`. A store can unpack an object, so only its digest
-    /// tells its size.
+    /// The only file of the entry with the directory `top`.
     pub fn of_file(top: &Path, path: PathBuf) -> Self {
-        // A missing file has no seal, whatever its size.
-        let size = path.metadata().map_or(0, |found| found.len());
-        Self { seal: top.join(NAME), files: vec![SealedFile { path, size }] }
+        Self { seal: top.join(NAME), files: vec![path], time: Some(SEALED_TIME) }
     }
 
     /// Whether the files are as they were when they were last verified.
@@ -67,7 +54,7 @@ impl SealedFiles {
         age_ms.is_some_and(|age_ms| age_ms < VALID_MS) && self.stamps().as_deref() == Some(stamps)
     }
 
-    /// Seals the files if they have their sizes and `has_content` confirms them. Returns whether they are intact.
+    /// Seals the files if `has_content` confirms them. Returns whether they are intact.
     pub fn seal_if(&self, has_content: impl FnOnce() -> bool) -> bool {
         // The new times could make the old seal fit again.
         if let Err(error) = fs::remove_file(&self.seal)
@@ -75,12 +62,8 @@ impl SealedFiles {
         {
             return false;
         }
-        for file in &self.files {
-            let Ok(found) = file.path.symlink_metadata() else { return false };
-            if !found.is_file() || found.len() != file.size {
-                return false;
-            }
-            times::set(&file.path, (SEALED_TIME, 0));
+        if let Some(time) = self.time {
+            self.files.iter().for_each(|file| times::set(file, (time, 0)));
         }
         // The stamps are older than the check, so a write during the check breaks the seal.
         let stamps = self.stamps();
@@ -94,20 +77,15 @@ impl SealedFiles {
         true
     }
 
-    /// The boot, and the digest of all stamps. `None` if a file is not as a seal leaves it.
+    /// The boot, and the digest of all stamps. `None` if a file is missing.
     fn stamps(&self) -> Option<String> {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        let mut stamps = Vec::new();
-        for file in &self.files {
-            let found = file.path.symlink_metadata().ok()?;
-            if !found.is_file() || found.len() != file.size || found.mtime() != SEALED_TIME {
-                return None;
-            }
-            stamps.extend(found.len().to_le_bytes());
-            stamps.extend(found.ctime().to_le_bytes());
-            stamps.extend(found.ctime_nsec().to_le_bytes());
-        }
-        Some(format!("{} {}", boot.trim(), BlobId::of(&stamps)))
+        let stamp = |found: fs::Metadata| {
+            [found.len().cast_signed(), found.mtime(), found.mtime_nsec(), found.ctime(), found.ctime_nsec()]
+                .map(i64::to_le_bytes)
+        };
+        let stamps = in_parallel(&self.files, |file| file.symlink_metadata().map(stamp)).ok()?;
+        Some(format!("{} {}", boot.trim(), BlobId::of(stamps.as_flattened().as_flattened())))
     }
 }
 
@@ -115,20 +93,6 @@ impl SealedFiles {
 pub(super) fn doubt(top: &Path) {
     // The tree may have no seal.
     let _ = fs::remove_file(top.join(NAME));
-}
-
-/// Whether each file of the tree in `top` has its hashes. False if it cannot be read, or after `stop`.
-pub(super) fn has_hashes(top: &Path, tree: &Tree, stop: &CancellationToken) -> bool {
-    let mut buffer = Vec::with_capacity(CHUNK_BYTES);
-    tree.entries.iter().all(|entry| {
-        let EntryKind::File { chunks, .. } = &entry.kind else { return true };
-        let Ok(file) = File::open(top.join(super::TREE).join(on_disk(&entry.path))) else { return false };
-        chunks.iter().all(|chunk| {
-            buffer.clear();
-            let read = (&file).take(CHUNK_BYTES as u64).read_to_end(&mut buffer);
-            read.is_ok() && BlobId::of(&buffer) == *chunk && !stop.is_cancelled()
-        })
-    })
 }
 
 #[cfg(test)]
