@@ -118,9 +118,15 @@ fn excess(uses: &[Use], is_full: bool) -> Vec<Use> {
 }
 
 /// The disk space of an attempt. The copies that the worker makes of its checkpoints do not count, unless
-/// they are larger than such copies can be: the task can write into their directories.
+/// they are larger than such copies can be: the task can write into their directories. Nor do the cached files
+/// that a view shows.
 #[must_use]
 pub fn used(dir: &Path, is_copy: IsCopy) -> u64 {
+    // Too high a figure would end the attempt, and the next measurement follows soon.
+    muster_host::views::beneath(dir, || Ok(used_on_disk(dir, is_copy))).unwrap_or(0)
+}
+
+fn used_on_disk(dir: &Path, is_copy: IsCopy) -> u64 {
     let (checkpoints, mut linked) = (dir.join(CHECKPOINTS), HashSet::new());
     let is_copy = |entry: &DirEntry| {
         entry.path().parent() == Some(checkpoints.as_path())

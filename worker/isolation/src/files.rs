@@ -26,14 +26,16 @@ pub(crate) struct Furniture {
 }
 
 /// Gives directories that Muster has created, with their content, to the user of an attempt. Missing
-/// ones are ignored. Links are not followed.
+/// ones are ignored. Links are not followed. What a view shows of the cache has that user already.
 ///
 /// # Errors
 /// Errors of the file system.
 pub fn give<'a>(dirs: impl IntoIterator<Item = &'a PathBuf>, account: &Account) -> io::Result<()> {
     for dir in dirs.into_iter().filter(|dir| dir.is_dir()) {
-        for entry in contents_first(dir) {
-            lchown(entry.map_err(io::Error::from)?.path(), Some(account.uid), Some(account.gid))?;
+        let own = |path: &Path| lchown(path, Some(account.uid), Some(account.gid));
+        match muster_host::views::written(dir)? {
+            Some(written) => written.iter().try_for_each(|path| own(path))?,
+            None => contents_first(dir).try_for_each(|entry| own(entry?.path()))?,
         }
         std::fs::set_permissions(dir, Permissions::from_mode(0o700))?;
     }

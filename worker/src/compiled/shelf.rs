@@ -156,7 +156,7 @@ impl ShelvedCache {
 
     fn add(&self, part: &Path) -> io::Result<()> {
         let to = self.dir.join(part.file_name().unwrap_or_default());
-        std::fs::rename(part, &to)?;
+        muster_host::views::rename(part, &to)?;
         // Only now can the task no longer replace it by a link.
         if to.symlink_metadata()?.is_dir() { Ok(()) } else { std::fs::remove_file(&to) }
     }
@@ -166,7 +166,7 @@ impl ShelvedCache {
         for part in std::fs::read_dir(&self.dir)? {
             let part = part?;
             if let Some(to) = places.of_part(&part.file_name()) {
-                std::fs::rename(part.path(), to)?;
+                muster_host::views::rename(&part.path(), &to)?;
             }
         }
         Ok(())

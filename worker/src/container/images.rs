@@ -204,7 +204,7 @@ impl Images {
         }
         let link = attempt.join(muster_isolation::disk::IMAGE);
         let _ = std::fs::remove_file(&link);
-        std::fs::hard_link(&image.id, &link)?;
+        muster_host::views::hard_link(Path::new(&image.id), &link)?;
         Ok(Image { id: link.display().to_string(), ..image.clone() })
     }
 

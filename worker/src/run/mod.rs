@@ -249,6 +249,7 @@ async fn run_worker(
     let mps = if start::demanded_level(&config) == Some(Level::Sandbox) { None } else { mps::find() };
     config.labels.insert(PATHS_LABEL.to_owned(), paths.label(isolator.level(), mps.is_some()));
     let engine_names = detect::label(&engines);
+    let can_view = prepare::can_view(dirs.worker_dir(), isolator.level(), &engines);
     let running = held.running.iter().map(|running| dirs.of(running.token).root);
     let contained = containers(&config, engines, &store, isolator.level(), running);
     let (containers, contained_tasks) = contained.unzip();
@@ -339,6 +340,7 @@ async fn run_worker(
         dirs,
         paths,
         cache,
+        can_view,
         compiled: CompiledShelf::open(&config.data_dir, config.compiled_bytes()),
         savers: savers.clone(),
         secrets: secrets::Source::new(connected, bearer.clone()),

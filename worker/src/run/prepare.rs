@@ -1,6 +1,10 @@
 //! Creates the shim's launch request from a start order: directories, files from the store,
 //! environment and limits.
 
+mod viewing;
+
+pub use viewing::can_view;
+
 use super::compiled_kernels::InheritedKernels;
 use super::containing::{Contained, socket};
 use super::gpu_cleanup::HeldDevice;
@@ -19,7 +23,7 @@ use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, TaskEnv, 
 use crate::training::recorder::with_recorder;
 use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
-use futures::future::{BoxFuture, try_join4};
+use futures::future::{BoxFuture, try_join, try_join4};
 use muster_agent::StartOrder;
 use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
 use muster_checkpoints::results::FetchedResults;
@@ -46,6 +50,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use viewing::ViewedPaths;
 
 /// The settings that all attempts of this worker share.
 #[derive(Debug)]
@@ -71,6 +76,8 @@ pub struct Preparer {
     pub dirs: Arc<Dirs>,
     pub paths: IndexPaths,
     pub cache: Arc<Cache>,
+    /// Whether attempts can get views of the cache.
+    pub can_view: bool,
     pub compiled: CompiledShelf,
     /// Commit the attempts' checkpoints.
     pub savers: Arc<Savers>,
@@ -87,6 +94,9 @@ pub struct Preparer {
 
 /// A part of the files of an attempt, which is placed at the same time as the others.
 type Placing<'a, T> = BoxFuture<'a, Result<T, Outcome>>;
+
+/// The name of each input, and its path.
+type Inputs = Vec<(String, PathBuf)>;
 
 /// What one attempt gets from the store and from a member.
 #[derive(Debug, Default)]
@@ -144,14 +154,27 @@ impl Preparer {
         let dirs = self.admitting_dirs(order)?;
         begin_preparing(&dirs).map_err(without_directories)?;
         let mut files = Files { image, ..Files::default() };
-        let start: Placing<'_, Option<PathBuf>> =
-            Box::pin(self.place_start(order, &dirs, &mut files, cancel));
-        let inputs: Placing<'_, Vec<(String, PathBuf)>> = Box::pin(self.place_inputs(order, &dirs, cancel));
+        let objects: Placing<'_, Inputs> = Box::pin(self.place_objects(order, &dirs, cancel));
         let resume: Placing<'_, Option<PathBuf>> = Box::pin(self.place_resume(order, &dirs));
+        let mut others: Placing<'_, (Inputs, Option<PathBuf>)> = Box::pin(try_join(objects, resume));
+        let mut viewed = ViewedPaths::new();
+        let trees: BoxFuture<'_, _> = Box::pin(self.trees_to_view(order, &dirs));
+        let trees = cancel.run_until_cancelled(trees).await.ok_or(Outcome::Fenced)?;
+        if !trees.is_empty() {
+            // The others come before the mount, because no file can be linked into a view.
+            let held: Placing<'_, _> = Box::pin(self.hold_trees(trees, &dirs.root));
+            let held = async { cancel.run_until_cancelled(held).await.ok_or(Outcome::Fenced)? };
+            let (held, placed) = try_join(held, others).await?;
+            others = Box::pin(std::future::ready(Ok(placed)));
+            viewed = self.mount(order, &dirs.root, held)?;
+        }
+        let start: Placing<'_, Option<PathBuf>> =
+            Box::pin(self.place_start(order, &dirs, &viewed, &mut files, cancel));
+        let inputs: Placing<'_, Inputs> = Box::pin(self.place_inputs(order, &dirs, &viewed, cancel));
         let results: Placing<'_, Option<FetchedResults>> = Box::pin(self.fetch_results(order, &dirs));
-        let (folder, inputs, merged, results) = try_join4(start, inputs, resume, results).await?;
+        let (folder, inputs, (objects, merged), results) = try_join4(start, inputs, others, results).await?;
         Box::pin(self.place_results(order, &dirs, folder.as_deref(), results)).await?;
-        files.inputs = inputs;
+        files.inputs = [inputs, objects].concat();
         if let Some(resume) = &order.launch.resume {
             files.resume_all = folder.clone().or(merged);
             files.resume = Some((folder.clone().unwrap_or_else(|| dirs.resume()), resume.step));
@@ -191,12 +214,13 @@ impl Preparer {
         &self,
         order: &StartOrder,
         dirs: &AttemptDirs,
+        viewed: &ViewedPaths,
         files: &mut Files,
         cancel: &CancellationToken,
     ) -> Result<Option<PathBuf>, Outcome> {
         if let Some(manifest) = order.launch.workdir {
             let work = dirs.work();
-            let place = || self.place_tree(order, manifest, &work, cancel);
+            let place = || self.place_tree(order, manifest, &work, viewed, cancel);
             let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
             files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
             super::packages::add_written(order, &work).await?;
@@ -262,48 +286,51 @@ impl Preparer {
         self.savers.fetch_all(order, &to).await
     }
 
-    /// Returns the name of each input, and its path.
+    /// Places the inputs that are artifacts.
     async fn place_inputs(
         &self,
         order: &StartOrder,
         dirs: &AttemptDirs,
+        viewed: &ViewedPaths,
         cancel: &CancellationToken,
-    ) -> Result<Vec<(String, PathBuf)>, Outcome> {
+    ) -> Result<Inputs, Outcome> {
         let mut inputs = Vec::new();
         for input in &order.launch.inputs {
             if let Some(path) = self.place_element(input, dirs, cancel).await? {
                 inputs.push((input.name.clone(), path));
                 continue;
             }
-            let place = || self.place_input(order, input, dirs, cancel);
+            let place = || self.place_input(order, input, dirs, viewed, cancel);
             let placed = patiently(STORE_PATIENCE, &input.name, place).await;
             let path = placed.map_err(|e| unplaced(&format!("input {}", input.name), &e))?;
             inputs.push((input.name.clone(), path));
         }
-        inputs.extend(self.place_objects(order, dirs, cancel).await?);
         Ok(inputs)
     }
 
-    /// Places an input. A single artifact is placed directly. The artifacts of an array are placed
-    /// in a directory with one subdirectory for each index.
+    /// Places an input, and returns its path for the task.
     async fn place_input(
         &self,
         order: &StartOrder,
         input: &InputOrder,
         dirs: &AttemptDirs,
+        viewed: &ViewedPaths,
         cancel: &CancellationToken,
     ) -> Result<PathBuf, BlobError> {
         let top = dirs.input(&input.name);
-        if let (false, [(_, manifest)]) = (input.from_array, input.manifests.as_slice()) {
-            return self.place_tree(order, *manifest, &top, cancel).await;
+        let places = places_of(input, dirs);
+        if let [(manifest, to)] = places.as_slice()
+            && *to == top
+        {
+            return self.place_tree(order, *manifest, to, viewed, cancel).await;
         }
         std::fs::create_dir_all(&top).map_err(|source| BlobError::File {
             what: "make",
             path: top.clone(),
             source,
         })?;
-        for (index, manifest) in &input.manifests {
-            self.place_tree(order, *manifest, &top.join(index.to_string()), cancel).await?;
+        for (manifest, to) in places {
+            self.place_tree(order, manifest, &to, viewed, cancel).await?;
         }
         Ok(top)
     }
@@ -314,8 +341,12 @@ impl Preparer {
         order: &StartOrder,
         manifest: BlobId,
         to: &Path,
+        viewed: &ViewedPaths,
         cancel: &CancellationToken,
     ) -> Result<PathBuf, BlobError> {
+        if let Some(path) = viewed.get(to) {
+            return Ok(path.clone());
+        }
         if order.launch.disk == 0 {
             self.cache.check_unreserved_room(manifest).await?;
         }
@@ -562,6 +593,16 @@ impl Preparer {
         let mut denied = nodes::denied(devices, numbers, majors, Path::new("/dev"));
         denied.extend(nodes::denied_amd(inventory, numbers));
         denied
+    }
+}
+
+/// The trees of an input with their places. A single artifact is placed directly. The artifacts of an array are placed
+/// in a directory with one subdirectory for each index.
+fn places_of(input: &InputOrder, dirs: &AttemptDirs) -> Vec<(BlobId, PathBuf)> {
+    let top = dirs.input(&input.name);
+    match input.manifests.as_slice() {
+        [(_, manifest)] if !input.from_array => vec![(*manifest, top)],
+        all => all.iter().map(|(index, manifest)| (*manifest, top.join(index.to_string()))).collect(),
     }
 }
 

@@ -39,6 +39,7 @@ impl Rig {
             dirs: Arc::new(Dirs::open(top.path()).unwrap()),
             paths: crate::run::index_paths::IndexPaths::default(),
             cache: Arc::new(cache),
+            can_view: false,
             compiled: crate::compiled::CompiledShelf::default(),
             savers: Arc::new(Savers::new(store.clone(), "/run/tasks.sock".into(), Box::new(|_, _| {}))),
             secrets: secrets::Source::new(watch::channel(None).1, ""),

@@ -8,7 +8,7 @@ use crate::savers::Savers;
 use crate::snapshot::scan::scan;
 use muster_grading::names::{name_of, parent_of};
 use muster_model::ids::{IndexRef, Token};
-use rustix::fs::{AtFlags, CWD, OFlags, linkat, unlinkat};
+use rustix::fs::{AtFlags, OFlags, linkat, unlinkat};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -77,14 +77,27 @@ impl IndexStash {
         let below = folder.strip_prefix(&whose.root).map_err(io::Error::other)?;
         let below: PathBuf = below.components().collect();
         let top = open_below(File::open(&whose.root)?.as_fd(), &below.to_string_lossy(), how)?;
+        // The kernel makes no link out of a view.
+        let open_on_disk = || Ok((File::open(&whose.root)?, File::open(&self.dir)?));
+        let (root, stash) = muster_host::views::beneath(&whose.root, open_on_disk)?;
+        let on_disk = open_below(root.as_fd(), &below.to_string_lossy(), how)?;
         for (path, node) in scan(folder)?.tree {
             let Some(stamp) = node.stamp() else { continue };
             let parent = open_below(top.as_fd(), parent_of(&path), how)?;
             // All names of a file share one place.
-            let place = self.dir.join(format!("{}-{}", whose.token, stamp.ino));
+            let name = format!("{}-{}", whose.token, stamp.ino);
+            let place = self.dir.join(&name);
             let is_new = place.symlink_metadata().is_err();
             if is_new {
-                linkat(&parent, name_of(&path), CWD, &place, AtFlags::empty())?;
+                let link = || -> io::Result<()> {
+                    let dir = open_below(on_disk.as_fd(), parent_of(&path), how)?;
+                    Ok(linkat(&dir, name_of(&path), &stash, &name, AtFlags::empty())?)
+                };
+                match link() {
+                    // It is a file of the workdir, which the cache has.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    linked => linked?,
+                }
                 self.bytes.fetch_add(stamp.size, Relaxed);
             }
             let origin = folder.join(&path);

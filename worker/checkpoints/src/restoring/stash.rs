@@ -6,6 +6,7 @@ use crate::fetch::{WantedFile, copy_content};
 use crate::known::has_digest;
 use muster_host::clock::wall_ms;
 use muster_host::spare_disk::SpareDisk;
+use muster_host::views;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::ids::IndexRef;
 use muster_proto::tasks::blocking;
@@ -22,6 +23,8 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+/// A smaller file is copied into a view faster than it is moved there.
+const COPIED_INTO_VIEW: u64 = 1 << 20;
 /// The name of the directory in the worker's data directory. Only the worker's user can enter it.
 pub const DIRECTORY: &str = "stash";
 
@@ -227,7 +230,9 @@ fn move_file(from: &Path, to: &Path) -> io::Result<()> {
     // A worker without root cannot restore the mode of a file that a container's user owns.
     let can_set_mode =
         || std::fs::set_permissions(from, Permissions::from_mode(found.mode() & 0o777)).is_ok();
-    if found.nlink() == 1 && can_set_mode() && std::fs::rename(from, to).is_ok() {
+    let rename =
+        || if found.len() < COPIED_INTO_VIEW { std::fs::rename(from, to) } else { views::rename(from, to) };
+    if found.nlink() == 1 && can_set_mode() && rename().is_ok() {
         return Ok(());
     }
     copy_content(from, to)?;

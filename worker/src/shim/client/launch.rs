@@ -27,7 +27,7 @@ use std::time::SystemTime;
 use crate::secrets;
 use crate::shim::protocol::Token;
 use kept::Kept;
-use muster_host::ballast;
+use muster_host::{ballast, views};
 use muster_model::ids::JobId;
 use muster_model::jobs::flaw::KeptFiles;
 use spares::{SPARE_MAX, SpareSet};
@@ -146,6 +146,10 @@ impl Dirs {
     pub fn open(worker_dir: &Path) -> io::Result<Self> {
         let dirs = Self::at(worker_dir);
         std::fs::create_dir_all(&dirs.attempts)?;
+        for (root, error) in views::restore(&dirs.attempts) {
+            tracing::error!(dir = %root.display(), %error,
+                "cannot restore the view of an attempt; it lacks the files of its workdir and inputs");
+        }
         // Spare sets are not reused after a restart, because checking their content is not worth
         // the cost.
         match std::fs::remove_dir_all(&dirs.spares) {
@@ -397,6 +401,8 @@ impl Dirs {
         secrets::masking::forget(&dirs.root)?;
         muster_isolation::tmux::remove(&dirs.root)?;
         if self.spare().len() < SPARE_MAX && self.is_untouched(&dirs) {
+            // A cancelled preparation may have held trees.
+            views::remove(&dirs.root)?;
             let set = self.next_spare();
             if std::fs::rename(&dirs.root, &set).is_ok() {
                 self.spare().push(SpareSet { root: set, job: None });

@@ -6,7 +6,7 @@
 use super::AttemptDirs;
 use super::left::{Left, remove, size};
 use crate::shim::client::logs;
-use muster_host::ballast;
+use muster_host::{ballast, views};
 use muster_model::jobs::flaw::KeptFiles;
 use muster_model::jobs::left_save::place_line;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -100,7 +100,7 @@ impl Kept {
         })
     }
 
-    /// Takes over the files that an attempt has left, before its directories are removed.
+    /// Takes over the files that an attempt has left, and ends its view, before its directories are removed.
     ///
     /// # Errors
     /// Files could not be moved, so the directories must stay. A later call continues the move. Like kept
@@ -109,7 +109,10 @@ impl Kept {
         let earlier = self.unfinished.lock().get(&dirs.root).cloned();
         let is_first = earlier.is_none();
         let left = earlier.as_ref().map(|earlier| earlier.left.clone());
-        let Some(left) = left.or_else(|| Left::of(dirs)) else { return Ok(()) };
+        let left = left.or_else(|| Left::of(dirs));
+        // Only now, because what is stored is recognized by the device of the view.
+        views::remove(&dirs.root)?;
+        let Some(left) = left else { return Ok(()) };
         let mut all = self.all();
         let (path, since) = earlier.map_or_else(|| (self.place(&left.name), now), |it| (it.path, it.since));
         // A new directory may need space, and nothing is moved without it.

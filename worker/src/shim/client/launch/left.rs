@@ -10,9 +10,9 @@ use crate::shim::background;
 use crate::shim::engine::{PROGRAM, RECORD};
 use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
 use muster_checkpoints::{committed, folder, is_own_directory, writing};
-use muster_host::ballast;
 use muster_host::file_clock::{FileClock, changed_at};
 use muster_host::task_paths::{PLACED, placed_at};
+use muster_host::{ballast, views};
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
 use std::cmp::Reverse;
@@ -301,9 +301,10 @@ impl Left {
             && !file.ancestors().any(|above| self.stored.contains(above))
     }
 
-    /// The disk space of the files.
+    /// The disk space of the files. Those that a view shows of the cache are not kept.
     pub fn bytes(&self) -> u64 {
-        self.parts.iter().map(|(_, dir)| size(dir, &self.stored)).sum()
+        let all = || -> u64 { self.parts.iter().map(|(_, dir)| size(dir, &self.stored)).sum() };
+        views::beneath(self.out.parent().unwrap_or(&self.out), || Ok(all())).unwrap_or_else(|_| all())
     }
 
     /// Moves the files into the directory `to`. A part that cannot be moved does not stop the others.

@@ -76,7 +76,8 @@ fn restore(root: &Path, place: &Path) -> io::Result<()> {
 
 /// Exchanges a directory and a `link` that has the text `to`. Readers of the logs see no moment without them.
 fn exchange(dir: &Path, link: &Path, to: &Path) -> io::Result<()> {
-    match renameat_with(CWD, dir, CWD, link, RenameFlags::EXCHANGE) {
+    // A view follows the directory on which it is mounted.
+    muster_host::views::beneath(dir, || match renameat_with(CWD, dir, CWD, link, RenameFlags::EXCHANGE) {
         // NFS and ZFS before 2.2 need three steps.
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
             fs::remove_file(link)?;
@@ -84,7 +85,7 @@ fn exchange(dir: &Path, link: &Path, to: &Path) -> io::Result<()> {
             symlink(to, dir)
         }
         exchanged => Ok(exchanged?),
-    }
+    })
 }
 
 #[cfg(test)]
