@@ -17,6 +17,7 @@ mod parallel;
 mod plan;
 mod record;
 mod seal;
+mod spares;
 mod stack;
 mod viewing;
 
@@ -63,6 +64,7 @@ struct State {
     expected: HashMap<BlobId, BTreeSet<u64>>,
     linked: linked::LinkedFiles,
     listings: RecentListings,
+    copies: spares::Copies,
     uses: u64,
     hits: u64,
     misses: u64,
@@ -168,8 +170,29 @@ impl Cache {
         to: &Path,
         stop: &CancellationToken,
     ) -> Result<PathBuf, BlobError> {
+        self.place_for(None, manifest, to, stop).await
+    }
+
+    /// As [`Cache::place`]. With a `user`, a large copy can be made from one that [`Cache::take_back`] has got from an
+    /// attempt of that user.
+    ///
+    /// # Errors
+    /// As [`Cache::place`].
+    pub async fn place_for(
+        self: &Arc<Self>,
+        user: Option<&str>,
+        manifest: BlobId,
+        to: &Path,
+        stop: &CancellationToken,
+    ) -> Result<PathBuf, BlobError> {
+        let placed = async {
+            match self.place_once(user, manifest, to, stop).await? {
+                Err(error) if may_be_damage(&error) => self.place_once(user, manifest, to, stop).await?,
+                placed => placed,
+            }
+        };
         tokio::select! {
-            placed = self.place_now(manifest, to, stop) => placed,
+            placed = placed => placed,
             () = stop.cancelled() => Err(BlobError::Stopped),
         }
     }
@@ -230,21 +253,10 @@ impl Cache {
         result
     }
 
-    async fn place_now(
-        &self,
-        manifest: BlobId,
-        to: &Path,
-        stop: &CancellationToken,
-    ) -> Result<PathBuf, BlobError> {
-        match self.place_once(manifest, to, stop).await? {
-            Err(error) if may_be_damage(&error) => self.place_once(manifest, to, stop).await?,
-            placed => placed,
-        }
-    }
-
     /// The inner error is that of a copy. If the cached files can be its cause, their next use hashes them.
     async fn place_once(
-        &self,
+        self: &Arc<Self>,
+        user: Option<&str>,
         manifest: BlobId,
         to: &Path,
         stop: &CancellationToken,
@@ -257,10 +269,11 @@ impl Cache {
                 return Ok(Ok(told(&listing.tree, to)));
             }
         };
+        let (cache, user) = (self.clone(), user.map(str::to_owned));
         let (to, stop) = (to.to_owned(), stop.clone());
         // The thread has the locks until the copy ends, even if the caller has stopped waiting.
         blocking(move || {
-            let copied = copy::copy(&stack, &to, &stop);
+            let copied = cache.copy(&stack, &to, user, &stop);
             if copied.as_ref().is_err_and(may_be_damage) {
                 stack.layers.iter().for_each(|layer| seal::doubt(&layer.top));
             }

@@ -350,7 +350,11 @@ impl Preparer {
         if order.launch.disk == 0 {
             self.cache.check_unreserved_room(manifest).await?;
         }
-        self.cache.place(manifest, to, cancel).await
+        let what = &order.launch;
+        // The copy of an isolated task gets a new owner, and the processes of a container can outlive their attempt.
+        let is_reusable = self.isolator.level() == Level::None && what.process.container.is_none();
+        let user = format!("{:?}", (what.namespace.as_ref().ok_or(&what.queue), &what.submitter));
+        self.cache.place_for(is_reusable.then_some(user.as_str()), manifest, to, cancel).await
     }
 
     /// The launch of the build of an environment, which has directories of its own.

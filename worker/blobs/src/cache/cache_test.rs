@@ -315,3 +315,32 @@ async fn base_stays_while_a_layer_lies_over_it_or_a_view_holds_it() {
     drop(holder);
     assert_eq!(restarted.give_way(u64::MAX), cache.usage().bytes);
 }
+
+#[tokio::test]
+async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
+    let rig = Rig::new();
+    let (cache, dir) = (rig.cache(100 << 20), rig.project());
+    let place = async |user: &str, id: BlobId, attempt: &str| {
+        let to = rig.top.path().join(attempt).join("work");
+        cache.place_for(Some(user), id, &to, &CancellationToken::new()).await.unwrap();
+        assert_eq!(pack(&to).unwrap().manifest, id);
+        to
+    };
+    let first = place("ann", rig.submitted(&dir, &[]).await, "1").await;
+    // The open file keeps its inode from being given to another one.
+    let model = std::fs::File::open(first.join("model")).unwrap();
+    let has_model =
+        |work: &Path| work.join("model").metadata().unwrap().ino() == model.metadata().unwrap().ino();
+    let time = muster_host::file_clock::modified_at(&first.join("lib/7").metadata().unwrap());
+    std::fs::write(first.join("lib/7"), "fail 7").unwrap();
+    times::set(&first.join("lib/7"), time);
+    std::fs::rename(first.join("lib/old"), first.join("lib/new")).unwrap();
+    std::fs::rename(first.join("lib/1"), first.join("lib/2")).unwrap();
+    std::fs::write(first.join("result"), "r").unwrap();
+    cache.take_back(&rig.top.path().join("1"));
+
+    std::fs::write(dir.join("main.sh"), "two").unwrap();
+    let edit = rig.submitted(&dir, &[]).await;
+    assert!(!has_model(&place("bob", edit, "2").await));
+    assert!(has_model(&place("ann", edit, "3").await));
+}

@@ -102,6 +102,11 @@ impl Stack {
         &self.layers[0].listing
     }
 
+    /// The lowest layer.
+    pub fn base(&self) -> BlobId {
+        self.layers[self.layers.len() - 1].id
+    }
+
     /// The cached file at this path of the tree.
     pub fn file(&self, path: &str) -> PathBuf {
         let layer = self.layers.iter().find(|layer| layer.has(path)).expect("the lowest layer has the rest");

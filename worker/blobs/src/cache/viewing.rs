@@ -5,6 +5,7 @@ use super::{Cache, Obtained, entry, told};
 use crate::BlobError;
 use muster_host::views::{self, Durability, LAYERS_MAX, Owner, View, ViewedTree};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::Tree;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -22,6 +23,11 @@ pub struct HeldTree {
     told: PathBuf,
 }
 
+/// Whether a new copy of the tree delays a start.
+pub(super) fn is_large(tree: &Tree) -> bool {
+    tree.size() + tree.entries.len() as u64 * ENTRY_COST >= VIEWED_FROM
+}
+
 impl Cache {
     /// Whether a view of the tree is faster than a copy.
     ///
@@ -29,8 +35,7 @@ impl Cache {
     /// It is neither in the cache nor readable in the store.
     pub async fn is_worth_a_view(&self, manifest: BlobId) -> Result<bool, BlobError> {
         let tree = &self.listing(manifest).await?.tree;
-        let cost = tree.size() + tree.entries.len() as u64 * ENTRY_COST;
-        Ok(cost >= VIEWED_FROM && tree.size() <= self.bytes_max)
+        Ok(is_large(tree) && tree.size() <= self.bytes_max)
     }
 
     /// Brings the tree into the cache, to be shown at `to` in the attempt with the directory `root`. `None` if it

@@ -58,10 +58,10 @@ impl ActionRunner {
         if tokens.is_empty() {
             return;
         }
-        let dirs = self.preparer.dirs.clone();
+        let (dirs, cache) = (self.preparer.dirs.clone(), self.preparer.cache.clone());
         tokio::task::spawn_blocking(move || {
             for token in tokens {
-                if let Err(error) = dirs.remove(token) {
+                if let Err(error) = dirs.remove_after(token, |root| cache.take_back(root)) {
                     tracing::warn!(token, %error, "cannot remove the directories of an attempt");
                 }
             }

@@ -387,6 +387,14 @@ impl Dirs {
     /// Errors of the file system. Missing directories are not an error. If the files to keep cannot be
     /// moved, the directories stay, and [`Dirs::tidy`] tries again.
     pub fn remove(&self, token: Token) -> io::Result<()> {
+        self.remove_after(token, |_| {})
+    }
+
+    /// As [`Dirs::remove`]. `salvage` gets the directory with what is not kept, unless a process may still use it.
+    ///
+    /// # Errors
+    /// As for [`Dirs::remove`].
+    pub fn remove_after(&self, token: Token, salvage: impl FnOnce(&Path)) -> io::Result<()> {
         let dirs = self.of(token);
         moved::move_back(&dirs.root)?;
         // An attempt can be forgotten twice.
@@ -412,6 +420,9 @@ impl Dirs {
         if let Err(error) = self.kept.take(&dirs, SystemTime::now()) {
             self.unmoved.lock().insert(token);
             return Err(error);
+        }
+        if !left::is_lost(&dirs) {
+            salvage(&dirs.root);
         }
         match std::fs::remove_dir_all(&dirs.root) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
