@@ -379,6 +379,10 @@ impl Drop for Cluster {
             let _ = process.wait();
         }
         kill_all_under(self.dir.path());
+        // They outlive their agents too.
+        for view in mounts_under(self.dir.path()) {
+            let _ = nix::mount::umount2(&view, nix::mount::MntFlags::MNT_DETACH);
+        }
     }
 }
 
@@ -396,6 +400,14 @@ pub fn kill_all_under(dir: &Path) {
     for pid in pids_with(&needle) {
         let _ = kill(pid, Signal::SIGKILL);
     }
+}
+
+/// The views that workers have mounted below `dir`.
+#[must_use]
+pub fn mounts_under(dir: &Path) -> Vec<PathBuf> {
+    let all = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let views = all.lines().filter_map(|line| line.strip_prefix("muster ")?.split(' ').next());
+    views.map(PathBuf::from).filter(|view| view.starts_with(dir)).collect()
 }
 
 /// Processes whose command line contains `needle`.

@@ -16,6 +16,7 @@ pub mod small_files;
 pub mod store;
 mod transfers;
 mod undeclared;
+mod views;
 mod working_directory;
 
 use crate::scaled;
