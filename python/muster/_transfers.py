@@ -1,7 +1,7 @@
 """Uploads and downloads. The `muster` program spares large content that the other side has already.
 
-The program is only a shortcut here. If it is missing, fails, or meets a proxy that passes only REST, the call goes over
-REST, which has the same result and reports the errors.
+The program is only a shortcut here. If it is missing or older, or meets a proxy that passes only REST, the call goes over
+REST, which has the same result. A refused upload is not sent again.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ def upload(transport: Transport, path: Path, name: str, namespace: str | None, r
     request_id = request_id or f"py-{uuid.uuid4().hex}"
     if _is_large(path) and _is_stored_alike(path):
         arguments = ["artifact", "put", name, str(path.absolute()), "--as-rest", *_option(namespace)]
-        with contextlib.suppress(MusterError):
-            return Program(transport.context, 0).change(arguments, "", request_id).document
+        if (answer := Program(transport.context, 0).try_change(arguments, request_id)) is not None:
+            return answer.document
     file = None if path.is_dir() else path.name
     with path.open("rb") if file else pack(path) as body:
         query = {"name": name, "namespace": namespace, "file": file}

@@ -32,6 +32,8 @@ SILENCE_SECONDS = 60.0
 _PASSING = (429, 502, 503, 504)
 # Exit code of the program if no member answers or leads.
 _EXIT_UNREACHABLE = 3
+# The program is broken or older, a proxy passes only REST, or the member asks to wait.
+_UNDECIDED = frozenset({"PROGRAM", "USAGE", "BAD_ADDRESS", "TLS", "UNSUPPORTED", "INTERNAL", "TOO_MANY_CALLS"})
 # The variables that select a cluster. The context of a client already has their values.
 _SELECTING = ("MUSTER_CONTEXT", "MUSTER_ADDRESS", "MUSTER_TOKEN", "MUSTER_TLS_CA")
 # The lines in which the program confirms a change. Its JSON answer has the same facts.
@@ -223,6 +225,20 @@ class Program:
             if error.hint:
                 error.hint = error.hint.replace(f"`--request-id {request_id}`", f"request_id={request_id!r}")
             raise
+
+    def try_change(self, arguments: Sequence[str], request_id: str) -> Answer | None:
+        """Runs a change once. `None` if nothing has decided on it, so that REST may try with the same ID."""
+        try:
+            done = _run([*arguments, f"--request-id={request_id}"], "", self._context)
+        except MusterError:
+            return None
+        if done.returncode == 0:
+            with contextlib.suppress(ValueError):
+                return Answer(json.loads(done.stdout), _warnings(done.stderr))
+        failure = _failure(done)
+        if done.returncode == _EXIT_UNREACHABLE or failure.code in _UNDECIDED:
+            return None
+        raise failure
 
     def is_automatic(self, arguments: Sequence[str]) -> bool:
         """Whether `muster submit` with these arguments would store its file, which has `schedule` or `on`."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import json
 import os
+import subprocess
 import tarfile
 import tempfile
 import unittest
@@ -12,7 +14,7 @@ from unittest import mock
 
 import muster
 from muster._archive import unpack
-from muster._transport import Answer, Program, Transport
+from muster._transport import Transport
 
 
 def archive(*members: tuple[bytes, str, str]) -> bytes:
@@ -65,13 +67,15 @@ class Transfers(unittest.TestCase):
             with self.subTest(number), self.assertRaisesRegex(muster.MusterError, "BAD_ARCHIVE"):
                 unpack(io.BytesIO(content), self.dir / str(number))
 
-    def ways(self, failure: muster.MusterError | None = None) -> list[str]:
-        """How the directory is uploaded. All ways must have the same request ID."""
-        change = mock.patch.object(Program, "change", return_value=Answer({}, []), side_effect=failure)
-        with change as program, mock.patch.object(Transport, "json") as rest:
+    def ways(self, exit_code: int = 0, code: str = "", failure: muster.MusterError | None = None) -> list[str]:
+        """How the directory is uploaded if the program ends so. All ways must have the same request ID."""
+        printed = json.dumps({"error": {"code": code, "message": "no"}} if code else {})
+        done = subprocess.CompletedProcess(["muster"], exit_code, printed, "")
+        run = mock.patch("muster._transport._run", return_value=done, side_effect=failure)
+        with run as program, mock.patch.object(Transport, "json") as rest:
             muster.Client(muster.Context(("127.0.0.1:1",))).upload(self.dir, "sets/a")
         if program.called and rest.called:
-            self.assertEqual(program.call_args.args[2], rest.call_args.args[0].request_id)
+            self.assertIn(f"--request-id={rest.call_args.args[0].request_id}", program.call_args.args[0])
         return ["program"] * program.call_count + ["rest"] * rest.call_count
 
     def test_upload_of_large_content_uses_the_program_if_it_works(self) -> None:
@@ -79,7 +83,15 @@ class Transfers(unittest.TestCase):
         (self.dir / "weights").write_bytes(bytes(4 << 20))
         (self.dir / "link").symlink_to("weights")
         self.assertEqual(self.ways(), ["program"])
-        self.assertEqual(self.ways(muster.MusterError("NO_PROGRAM", "it is missing")), ["program", "rest"])
+        self.assertEqual(self.ways(failure=muster.MusterError("NO_PROGRAM", "it is missing")), ["program", "rest"])
+        for exit_code, code in [(2, ""), (2, "USAGE"), (3, "NO_LEADER"), (1, "UNSUPPORTED"), (-9, "")]:
+            self.assertEqual(self.ways(exit_code, code), ["program", "rest"], code)
+
+    def test_upload_that_is_refused_is_not_sent_again(self) -> None:
+        (self.dir / "weights").write_bytes(bytes(4 << 20))
+        for code in ["FORBIDDEN", "TOO_LARGE", "IO"]:
+            with self.assertRaisesRegex(muster.MusterError, code):
+                self.ways(1, code)
 
     def test_upload_that_the_program_would_store_differently_uses_rest(self) -> None:
         (self.dir / "weights").write_bytes(bytes(4 << 20))
