@@ -40,7 +40,7 @@ def cluster(*command: str) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="mp") as top, open(Path(top, "log"), "wb") as log:
         own = {name: value for name, value in os.environ.items() if not name.startswith("MUSTER_")}
         # The tasks use this Python, which may be in a private directory.
-        own.update(MUSTER_CONFIG_DIR=f"{top}/config", MUSTER_WORKER_ISOLATION="none")
+        own.update(MUSTER_CONFIG_DIR=f"{top}/config", MUSTER_WORKER_ISOLATION="none", XDG_CACHE_HOME=f"{top}/cache")
         Path(top, "bin").mkdir()
         Path(top, "bin/muster").symlink_to(os.path.abspath(shutil.which(BINARY) or BINARY))
         own["PATH"] = f"{top}/bin:{own['PATH']}"

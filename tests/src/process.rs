@@ -83,6 +83,10 @@ impl Cli {
         let mut all: Vec<OsString> = args.iter().map(|arg| arg.as_ref().to_owned()).collect();
         contain_job(&mut all);
         command.args(all).env("MUSTER_CONFIG_DIR", &self.config_dir).stdin(Stdio::null());
+        // The hashes of uploads must stay out of the real home. The installers of workers keep their usual cache.
+        if !args.first().is_some_and(|verb| verb.as_ref() == "worker" || verb.as_ref() == "dev") {
+            command.env("XDG_CACHE_HOME", self.config_dir.join("cache"));
+        }
         // The tasks of most tests use files of the machine.
         if args.first().is_some_and(|verb| verb.as_ref() == "worker") {
             command.env("MUSTER_WORKER_ISOLATION", "none");
