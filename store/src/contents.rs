@@ -114,11 +114,26 @@ impl Store {
     /// One reader for several stored trees.
     #[must_use]
     pub fn contents_of_all(&self, trees: impl IntoIterator<Item = impl Borrow<Tree>>) -> Contents {
+        self.contents_in(trees, &|_| true)
+    }
+
+    /// A reader of only these chunks of `tree`, which is made much sooner for a few files of a large one.
+    #[must_use]
+    pub fn contents_among(&self, tree: &Tree, ids: &[BlobId]) -> Contents {
+        let wanted: HashSet<&BlobId> = ids.iter().collect();
+        self.contents_in([tree], &|pack| pack.members().any(|(id, _)| wanted.contains(&id)))
+    }
+
+    fn contents_in(
+        &self,
+        trees: impl IntoIterator<Item = impl Borrow<Tree>>,
+        is_needed: &dyn Fn(&PackLayout) -> bool,
+    ) -> Contents {
         let (mut packs, mut places) = (HashMap::new(), HashMap::new());
         for tree in trees {
             let tree: &Tree = tree.borrow();
             let mut ranges = HashMap::new();
-            for pack in tree.packs() {
+            for pack in tree.packs().into_iter().filter(is_needed) {
                 ranges.extend(pack.members().map(|(id, range)| (id, (pack.id(), range))));
                 packs.insert(pack.id(), pack);
             }

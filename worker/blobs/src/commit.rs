@@ -3,12 +3,39 @@
 use crate::select::repository::{git, output};
 use crate::{Selection, Workdir};
 use muster_model::artifacts::shipped_code::GitCommit;
+use std::process::{Child, Stdio};
+
+/// A commit that git still compares with the files.
+#[derive(Debug)]
+pub struct PendingCommit {
+    id: String,
+    /// `git status`. `None` if a file is known to be new.
+    status: Option<Child>,
+}
+
+impl PendingCommit {
+    /// Waits for git. `None` if it has no answer.
+    #[must_use]
+    pub fn finish(self) -> Option<GitCommit> {
+        let is_modified = match self.status {
+            Some(git) => !git.wait_with_output().ok().filter(|ran| ran.status.success())?.stdout.is_empty(),
+            None => true,
+        };
+        GitCommit::new(&self.id, is_modified)
+    }
+}
 
 impl Workdir<'_> {
     /// The commit that is checked out. `None` if the directory is no part of one, or if git has no answer: a job
     /// runs without that record. `selection` saves a walk.
     #[must_use]
     pub fn commit(&self, selection: Option<&Selection>) -> Option<GitCommit> {
+        self.begin_commit(selection)?.finish()
+    }
+
+    /// As [`Self::commit`], for a caller that packs the files while git looks at each.
+    #[must_use]
+    pub fn begin_commit(&self, selection: Option<&Selection>) -> Option<PendingCommit> {
         let top = self.dir.canonicalize().ok()?;
         top.ancestors().find(|dir| dir.join(".git").exists())?;
         // The second name fails in a folder that only lies below a repository, such as one of a home directory.
@@ -18,9 +45,12 @@ impl Workdir<'_> {
             Some(selection) if self.gitignore => selection.has_new_file,
             _ => Self { gitignore: true, ..*self }.select().ok()?.has_new_file,
         };
-        let status = ["status", "--porcelain", "--untracked-files=no", "--", "."];
-        let is_modified = has_new_file || !output(git(&top).args(status)).ok()?.is_empty();
-        GitCommit::new(str::from_utf8(&ids).ok()?.lines().next()?, is_modified)
+        let id = str::from_utf8(&ids).ok()?.lines().next()?.to_owned();
+        let mut status = git(&top);
+        status.args(["status", "--porcelain", "--untracked-files=no", "--", "."]);
+        status.stdout(Stdio::piped()).stderr(Stdio::null());
+        let status = if has_new_file { None } else { Some(status.spawn().ok()?) };
+        Some(PendingCommit { id, status })
     }
 }
 

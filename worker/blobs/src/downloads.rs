@@ -169,6 +169,17 @@ mod tests {
     }
 
     #[test]
+    fn download_among_many_files_stays_behind() {
+        let top = directory(&["data/0"]);
+        for number in 1..1_300 {
+            std::fs::write(top.path().join(format!("data/{number}")), "").unwrap();
+        }
+        let before = sent(top.path(), &[]);
+        download(top.path(), "data/last.pt", "data/last.pt");
+        assert_eq!((before.len(), sent(top.path(), &[]) == before), (1_301, true));
+    }
+
+    #[test]
     fn download_is_no_code_until_the_user_asks_for_it_or_replaces_it() {
         for is_repository in [false, true] {
             let top = directory(&["train.py"]);

@@ -38,6 +38,7 @@ mod watched;
 
 pub use cache::{Cache, CacheEntry, CacheUse, DiskUse, HeldTree};
 pub use changed::ChangedFiles;
+pub use commit::PendingCommit;
 pub use downloads::Destination;
 pub use error::{BlobError, LinkFault, Trouble};
 pub use given_up::GivenUp;
@@ -45,6 +46,7 @@ pub use ignored::{IgnoredPath, content_pattern, escaped};
 pub use memory::{CacheFile, HashMemory};
 pub use merged::{MergedTree, RankTree, merge, store_merged};
 pub use muster_model::artifacts::pack::Packing;
+pub use muster_store::reused_memory::ReusedMemory;
 pub use output::{OutsideTarget, check_output, pack_output, pack_output_in};
 pub use pack::{Workdir, pack, pack_remembering};
 pub use packed::{Packed, StoredObject};

@@ -6,7 +6,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::pack::{PackLayout, Packing};
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, Tree};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// The blobs to store, including the manifest.
 #[derive(Debug, Clone)]
@@ -86,14 +86,19 @@ impl Packed {
     /// to [`muster_store::Contents::store_derived`].
     #[must_use]
     pub fn objects(&self, packing: Packing) -> BTreeMap<BlobId, StoredObject> {
-        let (mut singles, mut objects) = (self.blobs.clone(), BTreeMap::new());
-        for pack in self.tree.objects(packing).packs {
-            if pack.members().all(|(id, _)| singles.contains_key(&id)) {
-                let sources = pack.members().filter_map(|(id, _)| singles.remove_entry(&id)).collect();
+        let packs = if packing == Packing::Packs { self.tree.packs() } else { Vec::new() };
+        let mut objects = BTreeMap::new();
+        let mut packed = HashSet::<BlobId>::with_capacity(self.blobs.len());
+        for pack in packs {
+            let sources: Option<BTreeMap<BlobId, Source>> =
+                pack.members().map(|(id, _)| Some((id, self.blobs.get(&id)?.clone()))).collect();
+            if let Some(sources) = sources {
+                packed.extend(sources.keys());
                 objects.insert(pack.id(), StoredObject::Pack(pack, sources));
             }
         }
-        objects.extend(singles.into_iter().map(|(id, source)| (id, StoredObject::Blob(source))));
+        let singles = self.blobs.iter().filter(|(id, _)| !packed.contains(*id));
+        objects.extend(singles.map(|(id, source)| (*id, StoredObject::Blob(source.clone()))));
         objects
     }
 

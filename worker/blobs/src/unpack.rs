@@ -101,7 +101,7 @@ pub(crate) async fn download_files(
     }
     write_all(empty).await?;
     // 2. Each request has one thread that writes what it brings.
-    let contents = store.contents_of(tree);
+    let contents = store.contents_among(tree, &ids);
     // The boxes let the compiler prove that the future may move between threads.
     let fetches: Box<dyn Iterator<Item = (Load, ChunkFetch<'_>)> + Send> = Box::new(
         contents

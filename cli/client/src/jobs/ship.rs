@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::jobs::stdin;
 use crate::output::time::size;
 use crate::{Client, job_input, output};
-use muster_blobs::{BlobError, HashMemory, Packed, Selection, Warning, pack};
+use muster_blobs::{BlobError, HashMemory, Packed, PendingCommit, Selection, Warning, pack};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::EntryKind;
 use muster_model::jobs::batch::ENVIRONMENT_FILE;
@@ -78,7 +78,13 @@ pub async fn workdir_with(
 /// The commit that a job records for these files.
 #[must_use]
 pub fn commit(workdir: &Workdir<'_>, selection: Option<&Selection>) -> Option<GitCommit> {
-    workdir.commit(selection).map(|commit| GitCommit { id: commit.id, is_modified: commit.is_modified })
+    finish_commit(workdir.begin_commit(selection)?)
+}
+
+/// The same for one that [`Workdir::begin_commit`] has returned.
+#[must_use]
+pub fn finish_commit(pending: PendingCommit) -> Option<GitCommit> {
+    pending.finish().map(|commit| GitCommit { id: commit.id, is_modified: commit.is_modified })
 }
 
 /// The patterns without those for the content of a folder that has none. A job keeps such a pattern for its

@@ -9,7 +9,7 @@ use crate::Client;
 use crate::failure::Failure;
 use crate::output::progress;
 use bytes::Bytes;
-use muster_blobs::{BlobError, CacheFile, Packed, Packing, StoredObject};
+use muster_blobs::{BlobError, CacheFile, Packed, Packing, ReusedMemory, StoredObject};
 use muster_model::artifacts::blob::BlobId;
 use muster_proto::api::{Blob, BlobIds, TreePart, TreeProof};
 use std::collections::{BTreeMap, HashSet};
@@ -151,7 +151,9 @@ impl Upload {
         }
         // The manifest is sent last, so that every blob it names exists before it.
         ids.sort_by_key(|id| (*id == self.manifest, *id));
-        let bar = progress::bar(self.what, self.bytes_of(&ids) as u64);
+        let total = self.bytes_of(&ids) as u64;
+        let _memory = ReusedMemory::for_transfer(total);
+        let bar = progress::bar(self.what, total);
         let (mut call, mut bytes) = (Vec::new(), 0);
         for (at, id) in ids.iter().enumerate() {
             let blob = self.blob(*id)?;

@@ -287,11 +287,11 @@ impl Args {
                 output::talk(&format!("warning: {warning}"));
             }
         }
-        let commit = files.as_ref().and_then(|files| ship::commit(files, selection.as_deref()));
-        let mut how = submit::How { commit, ..submit::How::default() };
-        if let Some(name) = &like {
-            how.like = Some(resolve(&mut client, name).await?);
-        }
+        let commit = files.as_ref().and_then(|files| files.begin_commit(selection.as_deref()));
+        let like = match &like {
+            Some(name) => Some(resolve(&mut client, name).await?),
+            None => None,
+        };
         let json = match &files {
             Some(files) => ship::stating_gitignore(file.to_json(), files),
             None => file.to_json(),
@@ -315,10 +315,12 @@ impl Args {
             };
             (shipped, Interrupts::listen())
         };
-        drop(selection);
+        let how =
+            submit::How { commit: commit.and_then(ship::finish_commit), like, ..submit::How::default() };
         // 3. Submit the job. An interrupt waits for its ID, because the job may already exist.
         let submitting = submit::submit(&mut client, &json, workdir, &id, how, !detach);
         let submitted = with_id(submitting, &mut interrupts).await;
+        drop(selection);
         let submitted = submitted.map_err(|failure| {
             if client.may_have_effect(&failure) { or_cancel(failure, name.as_deref()) } else { failure }
         });

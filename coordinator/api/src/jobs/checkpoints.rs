@@ -22,6 +22,7 @@ use muster_node::store::StoreError;
 use muster_proto::api::ReadCheckpointRequest;
 use muster_security::access::call;
 use muster_state::{Job, State};
+use muster_store::reused_memory::ReusedMemory;
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -157,7 +158,9 @@ impl Service {
             (None, Some(_)) => return Err(lacks(&format!("pack {key}"))),
         };
         let store = self.store.clone();
+        let memory = ReusedMemory::for_transfer(end.saturating_sub(start.saturating_add(offset)));
         let read = move |from: u64| {
+            let _lives_with_the_stream = &memory;
             let (store, key) = (store.clone(), key.clone());
             let range = from..end.min(from + PIECE_BYTES as u64);
             async move { store.read_range(&key, range.start, range.end).await.map_err(ApiError::from) }

@@ -147,6 +147,10 @@ async fn joined(store: &Store, blobs: &[BlobId]) -> Result<Vec<u8>, ApiError> {
 
 async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError> {
     let Some(id) = workdir else { return Ok(Files::default()) };
+    read_files(store, id, true).await
+}
+
+async fn read_files(store: &Store, id: BlobId, needs_times: bool) -> Result<Files, ApiError> {
     let mut tree = match Manifest::decode(&joined(store, &[id]).await?).map_err(invalid)? {
         Manifest::Whole(tree) => tree,
         Manifest::Parts(parts) => Tree::decode(&joined(store, &parts).await?).map_err(invalid)?,
@@ -159,7 +163,9 @@ async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError>
     {
         let content = joined(store, chunks).await?;
         if let Some(found) = tree.times(&content) {
-            times = found.into_iter().map(|(entry, time)| (entry.path.clone(), time)).collect();
+            if needs_times {
+                times = found.into_iter().map(|(entry, time)| (entry.path.clone(), time)).collect();
+            }
             tree.entries.remove(at);
         }
     }
@@ -168,7 +174,7 @@ async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError>
 
 /// The entries of a stored directory, without the file of their times.
 pub(super) async fn tree_of(store: &Store, id: BlobId) -> Result<Tree, ApiError> {
-    Ok(read(store, Some(id)).await?.tree)
+    Ok(read_files(store, id, false).await?.tree)
 }
 
 /// The files of `tree` that a build of `list` reads. Without most of them it would succeed, with other packages.

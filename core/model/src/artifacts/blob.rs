@@ -3,11 +3,12 @@
 
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
 /// The BLAKE3-256 digest of a blob. Displayed as 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Stored)]
 pub struct BlobId(pub [u8; 32]);
 
 impl BlobId {
@@ -22,6 +23,22 @@ impl BlobId {
     pub fn store_key(&self) -> String {
         let hex = self.to_string();
         format!("blobs/{}/{hex}", &hex[..2])
+    }
+}
+
+/// The order of the bytes. The first eight nearly always decide, which spares sets of IDs their calls of `memcmp`.
+impl Ord for BlobId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let head = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
+        head(self).cmp(&head(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for BlobId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -64,5 +81,18 @@ pub fn log_key(job: u64, task: u32, index: u32, attempt: u32, rank: u32, stream:
     match rank {
         0 => format!("logs/{job}/{task}/{index}/{attempt}.{stream}"),
         _ => format!("logs/{job}/{task}/{index}/{attempt}.rank{rank}.{stream}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blob_ids_have_the_order_of_their_bytes() {
+        let ids = [0, 1, 7, 8, 31].map(|at| BlobId(std::array::from_fn(|place| u8::from(place == at))));
+        for a in &ids {
+            assert!(ids.iter().all(|b| a.cmp(b) == a.0.cmp(&b.0)));
+        }
     }
 }

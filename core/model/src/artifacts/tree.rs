@@ -144,6 +144,7 @@ impl Tree {
     fn check(&self) -> Result<(), BadTree> {
         let mut directories = BTreeSet::new();
         let mut last: Option<&str> = None;
+        let mut last_parent = None;
         for entry in &self.entries {
             let path = entry.path.as_str();
             if !is_plain(path) {
@@ -156,9 +157,12 @@ impl Tree {
             if entry.mode > 0o777 {
                 return Err(BadTree::Mode { path: path.to_owned(), mode: entry.mode });
             }
-            if path.rsplit_once('/').is_some_and(|(parent, _)| !directories.contains(parent)) {
+            // Most entries follow one of the same directory.
+            let parent = path.rsplit_once('/').map(|(parent, _)| parent);
+            if parent != last_parent && parent.is_some_and(|parent| !directories.contains(parent)) {
                 return Err(BadTree::Orphan(path.to_owned()));
             }
+            last_parent = parent;
             match &entry.kind {
                 EntryKind::Dir => drop(directories.insert(path)),
                 EntryKind::Symlink { to } if !stays_inside(path, to) => {

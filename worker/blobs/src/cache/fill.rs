@@ -108,7 +108,7 @@ impl Cache {
         if begun.is_empty() {
             return Ok(());
         }
-        let mut contents = self.store.contents_of(tree).stream(ids);
+        let mut contents = self.store.contents_among(tree, &ids).stream(ids);
         for (path, mode, chunks) in begun {
             for (_, offset) in chunks {
                 let bytes = contents.try_next().await?.ok_or(BlobError::Stopped)?;

@@ -27,6 +27,9 @@ const COARSE_TICK: Duration = Duration::from_secs(3);
 const WRITEBACK: Duration = Duration::from_secs(60);
 /// Number of saves that an unused record outlasts, because jobs in one folder can leave out different files.
 const IDLE_SAVES_MAX: u8 = 8;
+/// The bytes that are hashed in the time in which a file is opened, and in which a record is saved.
+const FILE_COST: u64 = 32 << 10;
+const RECORD_COST: u64 = 128;
 
 /// One version of one file. Programs can restore the time of the last write, but not that of the last change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -62,7 +65,8 @@ struct Record {
 #[derive(Debug, Default)]
 struct Records {
     by_stamp: HashMap<Stamp, Record>,
-    is_unsaved: bool,
+    /// What the next command would have to do again without a save, in bytes.
+    unsaved_cost: u64,
 }
 
 /// The hashes of the files in one folder. The default is empty, and is never saved.
@@ -121,16 +125,17 @@ impl HashMemory {
         let aged = |(stamp, record): (Stamp, Record)| {
             (stamp, Record { idle_saves: record.idle_saves.saturating_add(1), ..record })
         };
-        let records = Records { by_stamp: saved.into_iter().map(aged).collect(), is_unsaved: false };
+        let records = Records { by_stamp: saved.into_iter().map(aged).collect(), unsaved_cost: 0 };
         Self { file, records: Mutex::new(records), file_systems: Mutex::default() }
     }
 
-    /// Writes what is new to the cache folder.
+    /// Writes what is new to the cache folder, unless it is so little that reading it again is faster.
     pub fn save(&self) {
         let mut records = self.records.lock();
         if let Some(file) = &self.file
-            && std::mem::take(&mut records.is_unsaved)
+            && records.unsaved_cost > RECORD_COST * records.by_stamp.len() as u64
         {
+            records.unsaved_cost = 0;
             let kept = records.by_stamp.iter().filter(|(_, record)| record.idle_saves <= IDLE_SAVES_MAX);
             file.write(&kept.collect::<Vec<_>>());
         }
@@ -141,7 +146,8 @@ impl HashMemory {
         let Ok(meta) = path.symlink_metadata() else { return };
         let mut records = self.records.lock();
         if records.by_stamp.remove(&Stamp::of(&meta)).is_some() {
-            records.is_unsaved = true;
+            // A wrong hash must not stay in the file.
+            records.unsaved_cost = u64::MAX;
         }
     }
 
@@ -206,7 +212,7 @@ impl HashMemory {
     fn insert(&self, stamp: Stamp, knowledge: Knowledge) {
         let mut records = self.records.lock();
         records.by_stamp.insert(stamp, Record { knowledge, idle_saves: 0 });
-        records.is_unsaved = true;
+        records.unsaved_cost = records.unsaved_cost.saturating_add(stamp.size).saturating_add(FILE_COST);
     }
 }
 

@@ -152,3 +152,15 @@ fn file_with_a_writer_is_not_remembered() {
     memory.save();
     assert!(!project.knows("mapped"));
 }
+
+#[test]
+fn memory_of_many_files_is_not_written_for_one_small_edit() {
+    let Some(project) = Project::new(&["project/a"]) else { return };
+    let saved_after = |inodes: std::ops::Range<u64>| {
+        let memory = project.memory();
+        inodes.for_each(|inode| memory.insert(Stamp { inode, ..stamp(1) }, Knowledge::Seen(after(0))));
+        memory.save();
+        project.memory().records.into_inner().by_stamp.len()
+    };
+    assert_eq!([0..1_000, 1_000..1_001, 1_000..1_010].map(saved_after), [1_000, 1_000, 1_010]);
+}

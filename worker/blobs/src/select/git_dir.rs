@@ -51,6 +51,10 @@ impl GitDir {
         Ok(Some(Self { own, common }))
     }
 
+    pub fn index(&self) -> PathBuf {
+        self.own.join("index")
+    }
+
     /// The entries of a `.git` that stands alone, by their names.
     pub fn parts(&self) -> Result<BTreeMap<OsString, PathBuf>, BlobError> {
         let mut parts = BTreeMap::new();

@@ -1,7 +1,10 @@
 //! Asks git what it tracks and what it ignores in one repository. Git reads no folder for that, so the time does not
 //! depend on what is left out.
 
+use super::git_dir::GitDir;
 use crate::BlobError;
+use crate::memory::Stamp;
+use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -9,6 +12,7 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 
 /// Variables with which git would read another repository, as in a hook, or give paths another meaning.
 const FOREIGN: [&str; 9] = [
@@ -33,9 +37,7 @@ const QUESTION_BYTES: usize = 4096;
 pub(super) struct Repository {
     /// The absolute path of its top folder.
     root: PathBuf,
-    /// The relative paths of the tracked files and of their folders.
-    tracked: HashSet<Vec<u8>>,
-    submodules: HashSet<Vec<u8>>,
+    index: Arc<Index>,
     checker: RefCell<IgnoreChecker>,
 }
 
@@ -45,6 +47,63 @@ impl Repository {
     pub fn open(root: &Path) -> io::Result<Self> {
         // A bare repository has an index too, but git ignores nothing there.
         output(git_at_top(root).args(["rev-parse", "--show-toplevel"]))?;
+        Ok(Self {
+            root: root.to_owned(),
+            index: Index::of(root)?,
+            checker: RefCell::new(IgnoreChecker::start(root)?),
+        })
+    }
+
+    /// Whether git tracks this file, or a file in this folder. All paths are absolute.
+    pub fn tracks(&self, real: &Path) -> bool {
+        self.index.tracked.contains(self.relative(real))
+    }
+
+    pub fn is_submodule(&self, real: &Path) -> bool {
+        self.index.submodules.contains(self.relative(real))
+    }
+
+    /// For each path, whether a rule matches it or a folder above it, even if it is tracked.
+    pub fn ignores(&self, paths: &[&Path]) -> Result<Vec<bool>, BlobError> {
+        let relative: Vec<&[u8]> = paths.iter().map(|real| self.relative(real)).collect();
+        let answers = self.checker.borrow_mut().ask(&relative);
+        answers.map_err(|error| BlobError::Git { path: self.root.clone(), reason: error.to_string() })
+    }
+
+    fn relative<'a>(&self, real: &'a Path) -> &'a [u8] {
+        let below = &real.as_os_str().as_bytes()[self.root.as_os_str().len()..];
+        below.strip_prefix(b"/").unwrap_or(below)
+    }
+}
+
+/// What git tracks.
+#[derive(Debug)]
+struct Index {
+    /// The relative paths of the tracked files and of their folders.
+    tracked: HashSet<Vec<u8>>,
+    submodules: HashSet<Vec<u8>>,
+}
+
+/// The last index with its top folder and the stamp of its file, which git replaces for each change. The checks of
+/// one submission ask about several single files.
+static LAST_INDEX: Mutex<Option<(PathBuf, Stamp, Arc<Index>)>> = Mutex::new(None);
+
+impl Index {
+    fn of(root: &Path) -> io::Result<Arc<Self>> {
+        let file = GitDir::of(root).ok().flatten().and_then(|git_dir| git_dir.index().metadata().ok());
+        let stamp = file.as_ref().map(Stamp::of);
+        if let Some((last_root, last_stamp, index)) = &*LAST_INDEX.lock()
+            && last_root == root
+            && Some(*last_stamp) == stamp
+        {
+            return Ok(index.clone());
+        }
+        let index = Arc::new(Self::list(root)?);
+        *LAST_INDEX.lock() = stamp.map(|stamp| (root.to_owned(), stamp, index.clone()));
+        Ok(index)
+    }
+
+    fn list(root: &Path) -> io::Result<Self> {
         let listed = output(git_at_top(root).args(["ls-files", "-z", "--stage"]))?;
         let mut tracked = HashSet::new();
         let mut submodules = HashSet::new();
@@ -58,33 +117,7 @@ impl Repository {
                 path = &path[..slash];
             }
         }
-        Ok(Self {
-            root: root.to_owned(),
-            tracked,
-            submodules,
-            checker: RefCell::new(IgnoreChecker::start(root)?),
-        })
-    }
-
-    /// Whether git tracks this file, or a file in this folder. All paths are absolute.
-    pub fn tracks(&self, real: &Path) -> bool {
-        self.tracked.contains(self.relative(real))
-    }
-
-    pub fn is_submodule(&self, real: &Path) -> bool {
-        self.submodules.contains(self.relative(real))
-    }
-
-    /// For each path, whether a rule matches it or a folder above it, even if it is tracked.
-    pub fn ignores(&self, paths: &[&Path]) -> Result<Vec<bool>, BlobError> {
-        let relative: Vec<&[u8]> = paths.iter().map(|real| self.relative(real)).collect();
-        let answers = self.checker.borrow_mut().ask(&relative);
-        answers.map_err(|error| BlobError::Git { path: self.root.clone(), reason: error.to_string() })
-    }
-
-    fn relative<'a>(&self, real: &'a Path) -> &'a [u8] {
-        let below = &real.as_os_str().as_bytes()[self.root.as_os_str().len()..];
-        below.strip_prefix(b"/").unwrap_or(below)
+        Ok(Self { tracked, submodules })
     }
 }
 

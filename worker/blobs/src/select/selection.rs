@@ -9,8 +9,8 @@ use std::fs::{FileType, Metadata};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// Number of entries for which a thread calls `lstat` at once.
-const THREAD_ENTRIES: usize = 256;
+/// Number of entries about which a thread asks the kernel at once.
+pub(super) const THREAD_ENTRIES: usize = 256;
 
 /// The entries of a working directory that a job gets. The checks of a submission share one, and so one walk.
 #[derive(Debug)]

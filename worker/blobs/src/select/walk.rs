@@ -6,10 +6,10 @@ use super::git_rules::{GitRules, GitView};
 use super::history::{Extent, History};
 use super::patterns::{JobPatterns, RuleFiles, Wish};
 use super::private::{OWN_DATA, Private, is_data_directory};
-use super::selection::{Reason, Scope, Selected, Selection, Withheld};
+use super::selection::{Reason, Scope, Selected, Selection, THREAD_ENTRIES, Withheld};
 use crate::downloads;
 use crate::links::{Lead, Root};
-use crate::{BlobError, LinkFault, Warning, Workdir};
+use crate::{BlobError, LinkFault, Warning, Workdir, parallel};
 use muster_model::artifacts::tree::names::stored;
 use std::collections::HashSet;
 use std::fs::FileType;
@@ -20,6 +20,8 @@ use walkdir::WalkDir;
 /// Number of folders below the top of a repository in which a build counts as its own, as in `packages/app`. Deeper
 /// ones are mostly examples and tests.
 const BUILD_DEPTH_MAX: usize = 2;
+/// Number of files from which it pays to look for the marks of downloads in parallel.
+const MANY_FILES: u64 = 1_000;
 
 /// An entry of a folder.
 #[derive(Debug, Clone)]
@@ -50,6 +52,14 @@ enum Verdict {
     DataDirectory,
 }
 
+/// When a walk asks whether a file has the mark of a download, which takes as long as all else about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MarkCheck {
+    Now,
+    /// Until then, the file counts as no download.
+    Afterwards,
+}
+
 struct Walk<'a> {
     workdir: &'a Workdir<'a>,
     scope: Scope<'a>,
@@ -65,6 +75,10 @@ struct Walk<'a> {
     /// The targets of links such as `.env` that an earlier walk has found, and those that this one has.
     known_secrets: Vec<PathBuf>,
     found_secrets: Vec<PathBuf>,
+    /// That for the files that are hardly ever downloads.
+    mark_check: MarkCheck,
+    /// The places among the selected entries of those that still need it.
+    unchecked: Vec<usize>,
     selection: Selection,
 }
 
@@ -81,6 +95,19 @@ fn walked<'a>(
     workdir: &'a Workdir<'a>,
     scope: Scope<'a>,
     known_secrets: Vec<PathBuf>,
+) -> Result<Walk<'a>, BlobError> {
+    let walk = walked_once(workdir, scope, known_secrets.clone(), MarkCheck::Afterwards)?;
+    let entries = &walk.selection.entries;
+    let marks =
+        parallel::map(&walk.unchecked, THREAD_ENTRIES, |at| downloads::is_download(&entries[*at].place));
+    if marks.contains(&true) { walked_once(workdir, scope, known_secrets, MarkCheck::Now) } else { Ok(walk) }
+}
+
+fn walked_once<'a>(
+    workdir: &'a Workdir<'a>,
+    scope: Scope<'a>,
+    known_secrets: Vec<PathBuf>,
+    mark_check: MarkCheck,
 ) -> Result<Walk<'a>, BlobError> {
     let top = workdir.dir.canonicalize().map_err(BlobError::file("read", workdir.dir))?;
     downloads::forget_replaced(&top);
@@ -104,6 +131,8 @@ fn walked<'a>(
         named_lines: HashSet::new(),
         known_secrets,
         found_secrets: Vec::new(),
+        mark_check,
+        unchecked: Vec::new(),
         selection,
     };
     let rules = walk.rules_of_top()?;
@@ -210,10 +239,14 @@ impl Walk<'_> {
         } else if found.kind.is_symlink() && has_credentials(&found.real, view.is_tracked) {
             self.found_secrets.extend(target_of(&found.real));
         }
-        match verdict(found, view, wish, rules, &self.known_secrets) {
+        let mark_check = self.mark_check_for(found, view);
+        match verdict(found, view, wish, rules, &self.known_secrets, mark_check) {
             Verdict::Sent => {
                 if wish.is_none() && !view.is_tracked {
                     self.name_line_without_effect(found, rules);
+                    if mark_check == MarkCheck::Afterwards {
+                        self.unchecked.push(self.selection.entries.len());
+                    }
                 }
                 return self.add(found, view, wish, rules);
             }
@@ -235,6 +268,15 @@ impl Walk<'_> {
             self.selection.patterns.skip(&found.name, &found.real);
         }
         Ok(())
+    }
+
+    /// A download that is found afterwards costs a second walk. Most lie at the top, are folders, or are ignored.
+    fn mark_check_for(&self, found: &Found, view: GitView) -> MarkCheck {
+        let is_below_top = found.name.as_os_str().as_encoded_bytes().contains(&b'/');
+        // Such a file becomes one entry, and is not read.
+        let is_plain = found.kind.is_file() && !is_build_file(&found.real);
+        let can_wait = self.files >= MANY_FILES && is_plain && is_below_top && !view.is_ignored;
+        if can_wait { self.mark_check } else { MarkCheck::Now }
     }
 
     fn name_line_without_effect(&mut self, found: &Found, rules: &Rules) {
@@ -262,9 +304,7 @@ impl Walk<'_> {
         if found.kind.is_symlink() && self.leads_out(found)? {
             return self.add_target(found, wish);
         }
-        if BUILD_FILES.iter().any(|file| found.real.ends_with(file))
-            && git_dir::names_version_tool(&found.real)?
-        {
+        if is_build_file(&found.real) && git_dir::names_version_tool(&found.real)? {
             self.versioned.extend(found.real.parent().map(Path::to_owned));
         }
         self.push(found);
@@ -339,7 +379,7 @@ impl Walk<'_> {
             let wish = wish.map(|wish| if is_named { wish } else { Wish::Send });
             let wish = wish.or_else(|| rules.own.deciding(real, kind.is_dir()).map(Wish::of));
             if real.ends_with(".git")
-                || verdict(&found, view, wish, &rules, &self.known_secrets) != Verdict::Sent
+                || verdict(&found, view, wish, &rules, &self.known_secrets, MarkCheck::Now) != Verdict::Sent
             {
                 return Err(refused(LinkFault::LeftOut));
             }
@@ -406,8 +446,19 @@ impl Walk<'_> {
     }
 }
 
+fn is_build_file(real: &Path) -> bool {
+    real.file_name().is_some_and(|name| BUILD_FILES.iter().any(|file| name == *file))
+}
+
 /// `secrets`: the targets of links such as `.env`. They count as credentials unless git tracks them.
-fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules, secrets: &[PathBuf]) -> Verdict {
+fn verdict(
+    found: &Found,
+    view: GitView,
+    wish: Option<Wish>,
+    rules: &Rules,
+    secrets: &[PathBuf],
+    mark_check: MarkCheck,
+) -> Verdict {
     if wish == Some(Wish::LeaveOut) || found.real.ends_with(OWN_DATA) {
         return Verdict::LeftOut;
     }
@@ -421,11 +472,12 @@ fn verdict(found: &Found, view: GitView, wish: Option<Wish>, rules: &Rules, secr
     let is_chosen = view.is_tracked || rules.are_keys_wanted;
     let private = Private::of(&found.real, is_dir, is_chosen).or(is_secret.then_some(Private::Notable));
     let private = private.filter(|_| wish != Some(Wish::SendByName));
+    let is_download = || mark_check == MarkCheck::Now && downloads::is_download(&found.real);
     match private {
         Some(Private::Usual) => Verdict::LeftOut,
         Some(Private::Notable) if is_dir && is_ignored => Verdict::LeftOut,
         Some(Private::Notable) => Verdict::Withheld(Reason::Private),
-        None if wish.is_none() && !view.is_tracked && downloads::is_download(&found.real) => {
+        None if wish.is_none() && !view.is_tracked && is_download() => {
             if downloads::has_default_name(&found.real) {
                 Verdict::LeftOut
             } else {

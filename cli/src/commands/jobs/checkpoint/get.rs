@@ -11,6 +11,7 @@ use muster_client::{Client, is_transient};
 use muster_documents::{CheckpointDoc, CheckpointsDoc, preferred_checkpoint};
 use muster_model::training::checkpoint_name::SavePick;
 use muster_proto::api::{GetRequest, ReadCheckpointRequest};
+use muster_store::reused_memory::ReusedMemory;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -252,6 +253,7 @@ async fn download(
     let place = (!has_entries(to)).then(|| Destination::new(to));
     let staged = Staged::with_parents(to)?;
     let files = Download::begin(&manifests, staged.path().with_extension("new")).map_err(unwritten)?;
+    let _memory = ReusedMemory::for_transfer(files.size());
     let bar = progress::bar("checkpoint", files.size());
     // What a revision has changed is likely to change again, and its object is removed then.
     let (changing, lasting): (Vec<_>, Vec<_>) =

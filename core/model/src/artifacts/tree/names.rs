@@ -16,6 +16,9 @@ const ESCAPED_MARK: &str = "\u{FDD0}EF\u{FDD0}B7\u{FDD0}90";
 /// The text that a tree has for this path.
 #[must_use]
 pub fn stored(path: &Path) -> String {
+    if let Some(text) = path.to_str().filter(|text| !text.contains(MARK)) {
+        return text.to_owned();
+    }
     let names = path.as_os_str().as_bytes().split(|byte| *byte == b'/');
     names.map(escaped).collect::<Vec<String>>().join("/")
 }

@@ -54,7 +54,7 @@ impl Tree {
             return None;
         }
         let at = self.find(NAME).err()?;
-        let content = Times { tree: self.hash()?, modified: modified.to_vec() }.encode()?;
+        let content = Times { tree: self.hash_without_times()?, modified: modified.to_vec() }.encode()?;
         let chunks = content.chunks(CHUNK_BYTES).map(BlobId::of).collect();
         let kind = EntryKind::File { size: content.len() as u64, chunks };
         let mut tree = self.clone();
@@ -74,10 +74,8 @@ impl Tree {
     #[must_use]
     pub fn times(&self, content: &[u8]) -> Option<Vec<(&Entry, Modified)>> {
         let times = Times::decode(content)?;
-        let at = self.find(NAME).ok()?;
-        let mut others = self.clone();
-        others.entries.remove(at);
-        if others.hash()? != times.tree || others.entries.len() != times.modified.len() {
+        self.find(NAME).ok()?;
+        if self.hash_without_times()? != times.tree || self.entries.len() != times.modified.len() + 1 {
             return None;
         }
         let entries = self.entries.iter().filter(|entry| entry.path != NAME);
@@ -88,8 +86,11 @@ impl Tree {
         self.entries.binary_search_by(|entry| entry.path.as_str().cmp(path))
     }
 
-    fn hash(&self) -> Option<BlobId> {
-        Some(BlobId::of(&postcard::to_vec(&(FORMAT, self)).ok()?))
+    /// The tuple has the encoding of a tree, and needs no copy of the entries.
+    fn hash_without_times(&self) -> Option<BlobId> {
+        let Self { single, entries } = self;
+        let others: Vec<&Entry> = entries.iter().filter(|entry| entry.path != NAME).collect();
+        Some(BlobId::of(&postcard::to_vec(&(FORMAT, single, others)).ok()?))
     }
 }
 
@@ -107,6 +108,7 @@ mod tests {
         let plain = tree(&[".a", "b", "c"]);
         let times = [Some((1_700_000_000, 5)), None, Some((-1, 999_999_999))];
         let (timed, content) = plain.with_times(&times).unwrap();
+        assert_eq!(Times::decode(&content).unwrap().tree, BlobId::of(&plain.encode().unwrap()));
         assert!(timed.has_times() && !plain.has_times());
         assert_eq!(Tree::decode(&timed.encode().unwrap()), Ok(timed.clone()));
         let read: Vec<_> = timed.times(&content).unwrap().into_iter().map(|(e, t)| (&*e.path, t)).collect();
