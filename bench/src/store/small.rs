@@ -3,7 +3,7 @@
 use super::{median, settle};
 use crate::report::{Recorder, say};
 use anyhow::{Context, Result, ensure};
-use muster_blobs::{Store, pack, upload};
+use muster_blobs::{Packing, Store, pack, upload};
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -25,7 +25,7 @@ pub async fn measure(dir: &Path, count: u32, runs: u32, record: &mut Recorder) -
     for round in 1..=runs {
         // A new store, because it skips files that it has.
         let to = dir.join(round.to_string());
-        let store = Store::open(&format!("file://{}", to.display()))?;
+        let store = Store::open(&format!("file://{}", to.display()))?.with_packing(Packing::Packs);
         let (mut own, mut plain) = (0.0, 0.0);
         for ours in [round % 2 == 1, round % 2 != 1] {
             settle();
@@ -44,7 +44,8 @@ pub async fn measure(dir: &Path, count: u32, runs: u32, record: &mut Recorder) -
     record.figure("small_files_time", median(all.iter().map(|times| times.0)), "s");
     record.figure("tar_time", median(all.iter().map(|times| times.1)), "s");
     record.figure("small_files_time_ratio", median(all.iter().map(|times| times.0 / times.1)), "ratio");
-    record.note(format!("small files: {count} of 4 KiB, read, hashed and synced; tar: with one fsync"));
+    record
+        .note(format!("small files: {count} of 4 KiB, read, hashed, packed and synced; tar: with one fsync"));
     Ok(())
 }
 
@@ -60,10 +61,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn small_file_benchmark_stores_every_file_in_each_run() {
+    async fn small_file_benchmark_stores_every_file_in_packs_in_each_run() {
         let dir = tempfile::tempdir().expect("dir");
         measure(dir.path(), 150, 2, &mut Recorder::new()).await.expect("measured");
         let store = Store::open(&format!("file://{}/2", dir.path().display())).expect("store");
-        assert_eq!(store.list("blobs").await.expect("list").len(), 152, "with the times and the manifest");
+        let objects = store.list("blobs").await.expect("list");
+        assert!(objects.len() < 15, "{objects:?}");
+        assert!(objects.iter().map(|(_, size)| size).sum::<u64>() > 150 * FILE_BYTES as u64);
     }
 }
