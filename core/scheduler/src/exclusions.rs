@@ -8,12 +8,15 @@
 mod claims;
 mod known_view;
 #[cfg(test)]
+mod old_workers_test;
+#[cfg(test)]
 mod owners_test;
 
 pub(crate) use claims::WorkerClaims;
 pub(crate) use known_view::KnownView;
 
 use crate::workers::facts::Facts;
+use muster_model::compat::new_settings::may_meet_packs;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::queues::reservation::Reservation;
@@ -28,6 +31,9 @@ pub(crate) trait KnownCluster {
     fn reservations(&self) -> Vec<&Reservation>;
     /// The workers that belong to another user than that of this job.
     fn of_other_users(&self) -> Vec<WorkerId>;
+    /// The workers that cannot read packs, although the cluster writes them.
+    fn without_packs(&self) -> Vec<WorkerId>;
+    fn job_has_saved(&self) -> bool;
     /// The workers on which another replica has the fixed port of this job.
     fn with_port(&self) -> Vec<WorkerId>;
     /// The workers whose reboot the task would delay.
@@ -49,6 +55,8 @@ pub(crate) fn may_wait_for_another_worker(common: &TaskCommon) -> bool {
 pub(crate) enum Exclusion {
     /// The worker cannot separate users, and belongs to another one.
     OtherUser,
+    /// The worker runs the last release, and files that the task needs may be in packs.
+    ReadsNoPacks,
     /// Another replica has the fixed port of this one there.
     PortTaken,
     /// The task would delay the reboot of a repair.
@@ -77,7 +85,9 @@ pub(crate) enum Effect {
 impl Exclusion {
     pub fn effect(self) -> Effect {
         match self {
-            Self::OtherUser | Self::PortTaken | Self::AwaitsReboot | Self::Reserved => Effect::Forbidden,
+            Self::OtherUser | Self::ReadsNoPacks | Self::PortTaken | Self::AwaitsReboot | Self::Reserved => {
+                Effect::Forbidden
+            }
             Self::Spared | Self::FailedAtOnce => Effect::Avoided,
             Self::FailedLate => Effect::LastChoice,
         }
@@ -102,6 +112,10 @@ impl Exclusions {
     ) -> Self {
         let mut excluded = Self::default();
         excluded.add(Exclusion::OtherUser, &cluster.of_other_users());
+        let old = cluster.without_packs();
+        if !old.is_empty() && (cluster.job_has_saved() || may_meet_packs(spec, common)) {
+            excluded.add(Exclusion::ReadsNoPacks, &old);
+        }
         excluded.add(Exclusion::PortTaken, &cluster.with_port());
         excluded.add(Exclusion::AwaitsReboot, &cluster.refusing_for_reboot(spec, common));
         let mut closed = cluster.reservations();

@@ -435,7 +435,9 @@ impl Cycle {
         }
         // An equal request with a shorter time limit, or in another queue, may get a reserved worker.
         // One that can move may also get a worker that awaits its reboot.
-        let may_suit_others = self.excluded.has(Exclusion::AwaitsReboot);
+        // One without files may get a worker of the last release.
+        let may_suit_others =
+            self.excluded.has(Exclusion::AwaitsReboot) || self.excluded.has(Exclusion::ReadsNoPacks);
         if self.reservations.has_refused || may_suit_others {
             self.refused += 1 + facts.looks / LOOKS_PER_CLASS;
             let has_time = self.refused <= REFUSED_MAX;

@@ -18,6 +18,7 @@ use crate::workers::avoided::Avoided;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::compat::new_settings::is_new_worker;
 use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::budget::{BudgetRow, Scope};
 use muster_model::fabric::{FabricPlace, FabricTree};
@@ -116,6 +117,10 @@ pub struct View {
     pub(crate) awaiting_reboot: BTreeMap<WorkerId, RebootAdmission>,
     /// Workers that belong to one user, with that user.
     pub(crate) owners: BTreeMap<WorkerId, String>,
+    /// Workers of the last release.
+    pub(crate) old_workers: BTreeSet<WorkerId>,
+    /// Jobs that have had a checkpoint.
+    pub(crate) saved_jobs: BTreeSet<JobId>,
     /// Quarantined devices by UUID.
     pub(crate) sick: BTreeMap<String, Quarantine>,
     pub(crate) breakers: BTreeMap<BreakerKey, Breaker>,
@@ -225,6 +230,7 @@ impl View {
             self.put_back(at, not_before);
         }
         self.worked.extend(delta.worked);
+        self.saved_jobs.extend(delta.saved.into_iter().filter(|id| self.jobs.contains_key(id)));
         self.gpu_use.on_yielded(&delta.yielded);
         self.learn_moves(delta.moves, &delta.live);
         self.learn_seatings(delta.seatings, &delta.live);
@@ -304,6 +310,11 @@ impl View {
             self.awaiting_reboot.insert(id, admission);
         } else {
             self.awaiting_reboot.remove(&id);
+        }
+        if worker.as_ref().is_some_and(|worker| !is_new_worker(&worker.spec.version)) {
+            self.old_workers.insert(id);
+        } else {
+            self.old_workers.remove(&id);
         }
         match worker.as_ref().and_then(Worker::owner) {
             Some(owner) => self.owners.insert(id, owner.to_owned()),
@@ -482,6 +493,7 @@ impl View {
         }
         let Some(job) = self.jobs.remove(&id) else { return };
         self.in_time.remove(&id);
+        self.saved_jobs.remove(&id);
         self.gpu_use.on_job_ended(id);
         for number in 0..job.spec.groups.len() as u32 {
             self.groups.remove(&GroupId { job: id, number });

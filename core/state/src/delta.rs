@@ -100,6 +100,8 @@ pub struct Delta {
     pub answered: Vec<IndexRef>,
     /// The indices in `tasks` and `returned` whose last attempt has yielded.
     pub yielded: Vec<IndexRef>,
+    /// Jobs that have checkpoints.
+    pub saved: Vec<JobId>,
 }
 
 /// A new or changed job. `spec` is `None` if the view no longer needs the job.
@@ -194,6 +196,7 @@ impl State {
                 Key::Trial(id, no, i) => self.add_trial(IndexRef::new(*id, *no, *i), &mut delta),
                 Key::Checkpoints(at) => {
                     delta.worked.extend(self.worked(*at));
+                    delta.saved.extend((!self.checkpoints(*at).is_empty()).then_some(at.job));
                     delta.live.extend(self.left_without_checkpoint(*at, changes));
                 }
                 Key::Worker(id) => delta.workers.push((*id, self.worker(*id).cloned())),
@@ -263,7 +266,13 @@ impl State {
             delta.moves.extend(not_before.and_then(|_| self.waiting_move(*at)).map(|it| (*at, it.clone())));
         }
         self.add_seatings(&mut delta);
+        self.add_saved(&mut delta);
         delta
+    }
+
+    fn add_saved(&self, delta: &mut Delta) {
+        let jobs = delta.jobs.iter().filter(|job| job.spec.is_some()).map(|job| job.id);
+        delta.saved.extend(jobs.filter(|id| self.checkpoints_of(*id, None).next().is_some()));
     }
 
     /// The attempt of an index that has lost its checkpoint, unless the delta has it anyway. The view would
@@ -303,6 +312,7 @@ impl State {
         delta.worked = self.checkpoints.keys().filter_map(|at| self.worked(*at)).collect();
         delta.live = self.live().map(|a| (a.token, Some(self.live_delta(a)))).collect();
         self.add_seatings(&mut delta);
+        self.add_saved(&mut delta);
         delta.workers = self.workers().map(|w| (w.id, Some(w.clone()))).collect();
         let sick =
             self.devices().iter().filter_map(|(uuid, d)| Some((uuid.clone(), d.quarantine()?.clone())));

@@ -48,6 +48,15 @@ impl KnownCluster for KnownView<'_> {
         self.view.owners.iter().filter(|(_, owner)| is_other(owner)).map(|(id, _)| *id).collect()
     }
 
+    fn without_packs(&self) -> Vec<WorkerId> {
+        let has_packs = self.view.version.rules().small_files_are_packed();
+        self.view.old_workers.iter().copied().filter(|_| has_packs).collect()
+    }
+
+    fn job_has_saved(&self) -> bool {
+        self.view.saved_jobs.contains(&self.job)
+    }
+
     fn with_port(&self) -> Vec<WorkerId> {
         self.with_port.to_vec()
     }

@@ -22,7 +22,7 @@ fn view_of(test: &TestState) -> View {
 }
 
 /// The job and the worker of each planned seat. The plan must preempt nothing.
-fn planned(test: &TestState) -> Vec<(u64, u64)> {
+pub(super) fn planned(test: &TestState) -> Vec<(u64, u64)> {
     let plan = plan(&mut view_of(test), Tick(test.tick), &Policy::default());
     assert_eq!(plan.preemptions, []);
     let seats =

@@ -9,6 +9,7 @@ use crate::exclusions::{Exclusion, Exclusions, KnownCluster, may_wait_for_anothe
 use crate::workers::facts::Facts;
 use muster_documents::faults::{ClusterFaultDoc, FaultKind};
 use muster_expr::expr::Expressions;
+use muster_model::compat::new_settings::is_new_worker;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -21,7 +22,9 @@ use std::collections::BTreeMap;
 
 /// It names no user, who can be of another team.
 pub(super) const OF_OTHER_USER: &str = "the worker cannot separate users, and belongs to another one";
-/// What ends the wait for such a worker.
+const READS_NO_PACKS: &str = "the worker is too old to read packs, in which the workdir, inputs or checkpoints of \
+                              the job may be; upgrade it";
+/// What ends the wait for the worker of another user.
 pub(super) const WAYS_PAST_AN_OWNER: &str = "an operator can add another worker, run this one as root, share it with \
                                       `isolation = \"none\"`, or let it join with an empty data directory";
 
@@ -113,6 +116,15 @@ impl KnownCluster for KnownState<'_> {
         self.matching(|worker| worker.refuses_user(&self.job.user))
     }
 
+    fn without_packs(&self) -> Vec<WorkerId> {
+        let has_packs = self.state.rules().small_files_are_packed();
+        self.matching(|worker| has_packs && !is_new_worker(&worker.spec.version))
+    }
+
+    fn job_has_saved(&self) -> bool {
+        self.state.checkpoints_of(self.job.id, None).next().is_some()
+    }
+
     fn with_port(&self) -> Vec<WorkerId> {
         self.matching(|worker| taken_port(self.state, worker, self.job).is_some())
     }
@@ -174,6 +186,9 @@ impl Reserved<'_> {
         let of_exclusion = excluded.reason(worker.id).and_then(|reason| match reason {
             Exclusion::OtherUser => {
                 own.as_ref().is_none_or(Obstacle::may_end).then(|| Obstacle::Never(OF_OTHER_USER.to_owned()))
+            }
+            Exclusion::ReadsNoPacks => {
+                own.as_ref().is_none_or(Obstacle::may_end).then(|| Obstacle::Never(READS_NO_PACKS.to_owned()))
             }
             Exclusion::PortTaken => {
                 taken_port(self.state, worker, job).filter(|_| own.as_ref().is_none_or(Obstacle::may_end))

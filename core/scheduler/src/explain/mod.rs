@@ -344,8 +344,10 @@ fn of_cluster(
     for worker in state.workers() {
         workers += 1;
         let own = obstacle(state, worker, common, now, &mut expressions);
-        let is_open =
-            !matches!(excluded.reason(worker.id), Some(Exclusion::OtherUser | Exclusion::PortTaken));
+        let is_open = !matches!(
+            excluded.reason(worker.id),
+            Some(Exclusion::OtherUser | Exclusion::ReadsNoPacks | Exclusion::PortTaken)
+        );
         let has_room = is_open && own.is_none();
         let quota = full.on(worker, common).filter(|_| is_open && matches!(own, None | Some(Obstacle::Busy)));
         with_room.extend((has_room && quota.is_none()).then_some(worker));

@@ -172,6 +172,7 @@ impl<'a> Reserved<'a> {
         self.state.workers().any(|worker| self.of_operator(job, no, worker).is_some() && is_large(worker))
             || self.state.workers().any(|it| it.reboot_refuses(&job.spec, job.common(no)) && is_large(it))
             || self.state.workers().any(|it| it.refuses_user(&job.user) && is_large(it))
+            || self.exclusions(job, no, None).has(crate::exclusions::Exclusion::ReadsNoPacks)
             || of_tasks.any(|id| self.state.worker(id).is_some_and(is_large))
     }
 

@@ -2,6 +2,7 @@
 //! answers follow from the state, so any member gives them, and a new leader needs no code of its own.
 
 use crate::State;
+use muster_model::compat::new_settings::is_new_worker;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::checkpoint::{Checkpoint, Part};
@@ -165,8 +166,11 @@ impl State {
                 && (is_private(other) || !is_private(own))
                 && attempt.seats.iter().all(|seat| seat.worker != other.id)
         });
+        // A worker of the last release could not upload the packs of a copy.
+        let has_packs = self.rules().small_files_are_packed() && is_new_worker(&own.spec.version);
         let fits = |other: &&Worker| {
             other.id != own.id
+                && (!has_packs || is_new_worker(&other.spec.version))
                 && other.state == WorkerState::Ready
                 && !other.disk_full
                 && other.spec.peer_port.is_some()
