@@ -22,7 +22,8 @@ use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Part;
 use muster_proto::tasks::blocking;
 use muster_store::Digest;
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -87,6 +88,8 @@ pub(crate) struct Fetcher {
     pub restored: Arc<RestoredBytes>,
     /// When the store got the manifest, by its own clock.
     pub committed_at: OnceCell<Option<SystemTime>>,
+    /// The packs that the store has lost, and that this worker could not store again.
+    pub lost_packs: Mutex<HashSet<String>>,
 }
 
 #[cfg(test)]
@@ -109,6 +112,7 @@ impl Fetcher {
             stash: None,
             restored: Arc::default(),
             committed_at: OnceCell::new(),
+            lost_packs: Mutex::default(),
         }
     }
 
@@ -128,7 +132,7 @@ impl Fetcher {
         let mut sources = Sources::default();
         sources.add(&manifest, near);
         self.fetch_tree(&manifest, &sources, to).await?;
-        let base = Base::of_restored(self.of, &manifest.files, to).map_err(|error| unwritten(&error))?;
+        let base = self.base_of(&manifest.files, to)?;
         Ok(Brought { base, habits: manifest.habits })
     }
 

@@ -82,14 +82,14 @@ impl Base {
     ///
     /// # Errors
     /// A file cannot be read.
-    pub fn of_restored(of: Of, rows: &[FileRow], dir: &Path) -> io::Result<Self> {
+    pub fn of_restored<'a>(of: Of, rows: impl Iterator<Item = &'a FileRow>, dir: &Path) -> io::Result<Self> {
         let known = |row: &FileRow| {
             // The task's own mode may prevent the worker from reading the file.
             let opened = if row.size > SMALL_MAX { File::open(dir.join(&row.path)).ok() } else { None };
             let Some(file) = opened else { return Ok(KnownFile::untold(row)) };
             KnownFile::of(row, &file, Stamp::of_file(&file)?, now_ms())
         };
-        Ok(Self::new(of, rows.iter().map(known).collect::<io::Result<Vec<_>>>()?))
+        Ok(Self::new(of, rows.map(known).collect::<io::Result<Vec<_>>>()?))
     }
 
     pub fn files(&self) -> impl Iterator<Item = &KnownFile> {

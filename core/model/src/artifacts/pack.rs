@@ -137,6 +137,13 @@ impl PackLayout {
     }
 }
 
+/// The object with these small contents, in their order.
+#[must_use]
+pub fn joined(contents: &[&[u8]]) -> Vec<u8> {
+    let members: Vec<_> = contents.iter().map(|bytes| (BlobId::of(bytes), bytes.len() as u32)).collect();
+    [head(&members), contents.concat()].concat()
+}
+
 fn head(members: &[(BlobId, u32)]) -> Vec<u8> {
     let mut head = [&MAGIC[..], &(members.len() as u32).to_le_bytes()[..]].concat();
     for (id, size) in members {

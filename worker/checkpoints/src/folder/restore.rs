@@ -200,7 +200,7 @@ impl Savers {
         to.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritten(&error))?;
         let fetcher = self.fetcher(of, self.stash_for(order.at, order.token).await);
         fetcher.fetch_tree(&tree, &sources, to).await?;
-        let base = Base::of_restored(of, &tree.files, to).map_err(|error| unwritten(&error))?;
+        let base = fetcher.base_of(&tree.files, to)?;
         Ok((base, tree.habits))
     }
 }
