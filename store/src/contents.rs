@@ -274,7 +274,7 @@ impl Contents {
                 bytes.into()
             }
         };
-        self.0.store.put_at(&id.store_key(), bytes).await
+        self.0.store.store_blobs(vec![(id, bytes)]).await
     }
 
     async fn in_order(self, ids: Vec<BlobId>) -> Result<Vec<Bytes>, StoreError> {

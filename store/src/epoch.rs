@@ -8,6 +8,7 @@ use crate::calls::Operation;
 use crate::limits::{CALL_WITHIN, EPOCH_MAX};
 use crate::{Store, StoreError};
 use bytes::Bytes;
+use muster_model::artifacts::blob::BlobId;
 use object_store::ObjectStoreExt;
 
 const KEY: &str = "blobs-epoch";
@@ -25,8 +26,7 @@ impl Store {
         let read = self.call(Operation::Read, KEY, CALL_WITHIN, async {
             let failed = |error: object_store::Error| StoreError::of(KEY, &error);
             let got = self.objects(KEY)?.get(&self.path(KEY)).await.map_err(failed)?;
-            // A time in the future is one of a clock that is ahead.
-            let age = self.listed(&got.meta).modified.elapsed().unwrap_or_default();
+            let age = self.listed(&got.meta).age();
             let name = got.bytes().await.map_err(failed)?;
             Ok(<[u8; 16]>::try_from(&name[..]).ok().filter(|_| age < EPOCH_MAX))
         });
@@ -44,6 +44,16 @@ impl Store {
         }
     }
 
+    /// Whether the blob was written in the current epoch. No reader has found a loss since then.
+    ///
+    /// # Errors
+    /// An error of the store.
+    pub async fn is_of_epoch(&self, id: BlobId) -> Result<bool, StoreError> {
+        let Some(blob) = self.look_at(&id.store_key()).await? else { return Ok(false) };
+        let epoch = self.look_at(KEY).await?;
+        Ok(epoch.is_some_and(|epoch| epoch.age() < EPOCH_MAX && epoch.modified < blob.modified))
+    }
+
     /// Call it when a blob or a pack is missing or damaged, before that is reported.
     pub async fn end_epoch(&self) {
         if let Err(error) = self.delete([KEY.to_owned()]).await {
@@ -55,9 +65,24 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::artifacts::blob::BlobId;
     use muster_model::artifacts::tree::Tree;
     use std::time::SystemTime;
+
+    #[tokio::test]
+    async fn recent_manifest_is_not_of_the_epoch_after_a_loss() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}", top.path().display())).unwrap();
+        store.epoch().await.unwrap();
+        let file = std::fs::File::open(top.path().join(KEY)).unwrap();
+        file.set_modified(SystemTime::now() - EPOCH_MAX / 2).unwrap();
+        let manifest = store.put(Bytes::from_static(b"manifest")).await.unwrap();
+        assert!(store.is_of_epoch(manifest).await.unwrap());
+
+        assert!(store.contents_of(&Tree::default()).get(BlobId::of(b"lost")).await.is_err());
+        assert!(!store.is_of_epoch(manifest).await.unwrap());
+        store.epoch().await.unwrap();
+        assert!(!store.is_of_epoch(manifest).await.unwrap());
+    }
 
     #[tokio::test]
     async fn epoch_ends_with_its_age_and_with_each_loss() {

@@ -38,6 +38,7 @@ mod pace;
 mod parallel;
 mod payload;
 mod private;
+mod pruning;
 mod reuse;
 pub mod reused_memory;
 mod segments;

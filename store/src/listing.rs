@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as Key;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use percent_encoding::percent_decode_str;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// An object in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,13 @@ pub struct Listed {
     pub size: u64,
     /// The last time that it was written, by the clock of the store.
     pub modified: SystemTime,
+}
+
+impl Listed {
+    /// Zero for a time in the future, which is one of a clock that is ahead.
+    pub(crate) fn age(&self) -> Duration {
+        self.modified.elapsed().unwrap_or_default()
+    }
 }
 
 impl Store {

@@ -21,7 +21,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 pub(crate) struct Local {
     root: PathBuf,
@@ -113,19 +113,25 @@ impl Local {
             .await
     }
 
-    /// Which of these objects a writer can use. An old one gets the current time. That fails if it was just
+    /// The age of each object that a writer can use. An old one gets the current time. That fails if it was just
     /// deleted, or belongs to another user. `key` is named in errors.
-    pub(crate) async fn reuse(&self, paths: Vec<Key>, key: &str) -> Result<Vec<bool>, StoreError> {
+    pub(crate) async fn reuse(
+        &self,
+        paths: Vec<Key>,
+        key: &str,
+    ) -> Result<Vec<Option<Duration>>, StoreError> {
         let places = paths.iter().map(|path| self.place(path, key)).collect::<Result<Vec<_>, _>>()?;
-        let reuse = |place: PathBuf| -> io::Result<bool> {
+        let reuse = |place: PathBuf| -> io::Result<Option<Duration>> {
             let found = match std::fs::metadata(&place) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 found => found?,
             };
             // A time in the future is one of a clock that is ahead.
-            let is_old = found.modified()?.elapsed().is_ok_and(|age| age >= REUSE_AGE_MAX);
+            let age = found.modified()?.elapsed().unwrap_or_default();
+            let is_old = age >= REUSE_AGE_MAX;
             let renew = || File::open(&place)?.set_modified(SystemTime::now());
-            Ok(found.is_file() && found.len() > 0 && (!is_old || renew().is_ok()))
+            let is_usable = found.is_file() && found.len() > 0 && (!is_old || renew().is_ok());
+            Ok(is_usable.then_some(if is_old { Duration::ZERO } else { age }))
         };
         let key = key.to_owned();
         blocking(move |_| {

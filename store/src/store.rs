@@ -202,7 +202,7 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn put_as(&self, id: BlobId, bytes: Bytes) -> Result<(), StoreError> {
-        if self.reuse(id).await? { Ok(()) } else { self.put_at(&id.store_key(), bytes).await }
+        if self.reuse(id).await? { Ok(()) } else { self.store_blobs(vec![(id, bytes)]).await }
     }
 
     /// Reads a blob or a pack, and verifies it. A damaged one moves to `damaged/`: under its name, it would make each

@@ -90,7 +90,7 @@ impl Store {
         if self.reuse(id).await? {
             return Ok(());
         }
-        self.put_at(&id.store_key(), bytes).await
+        self.put_blobs(vec![(id, bytes)]).await
     }
 
     /// Reads a blob and verifies its hash.
@@ -160,9 +160,8 @@ impl Store {
     /// # Errors
     /// An error of the store. Some blobs may be stored.
     pub async fn put_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), BlobError> {
-        let objects = blobs.into_iter().map(|(id, bytes)| (id.store_key(), bytes)).collect();
         pass(Point::BlobPutBefore);
-        self.0.put_all(objects).await?;
+        self.0.store_blobs(blobs).await?;
         pass(Point::BlobPutAfter);
         Ok(())
     }

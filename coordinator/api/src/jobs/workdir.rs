@@ -15,7 +15,6 @@ use muster_node::error::ApiError;
 use muster_node::store::StoreError;
 use muster_node::store::retention::is_complete;
 use muster_store::Spool;
-use muster_store::limits::RENEW_AFTER;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Duration;
@@ -109,10 +108,8 @@ impl Service {
         if !self.may_name(id).await? {
             return Ok(false);
         }
-        let found = self.store.look_at(&id.store_key()).await?;
-        let age = found.and_then(|found| found.modified.elapsed().ok());
-        // Nothing that a recent directory refers to is old enough to be deleted.
-        Ok(age.is_some_and(|age| age < RENEW_AFTER) || is_complete(&self.store, id).await?)
+        // Nothing that such a directory refers to is old enough to be deleted, or known to be lost.
+        Ok(self.store.is_of_epoch(id).await? || is_complete(&self.store, id).await?)
     }
 
     /// The working directory of a job. `None` if it has none.

@@ -120,7 +120,7 @@ impl Store {
     async fn write_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
         if !blobs.is_empty() {
             pass(Point::StorePutBefore);
-            self.put_all(blobs.into_iter().map(|(id, bytes)| (id.store_key(), bytes)).collect()).await?;
+            self.store_blobs(blobs).await?;
             pass(Point::StorePutAfter);
         }
         Ok(())

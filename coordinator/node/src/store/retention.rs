@@ -6,7 +6,8 @@
 //! all manifests of these jobs are read first. The versions of collections are needed until they are deleted.
 //!
 //! A new job can refer to an old blob. Its writer renews the blob before (`store/src/reuse.rs`), so the blob
-//! is no longer old. Attempts that still store their results are respected in the same way: no blob is
+//! is no longer old, or the writer learns of its deletion (`store/src/pruning.rs`).
+//! Attempts that still store their results are respected in the same way: no blob is
 //! deleted that could have been written or renewed since the oldest live attempt was placed.
 //!
 //! Checkpoints only go once the members have removed their job; see `removed_jobs`.
@@ -238,8 +239,7 @@ pub async fn prune(
         let is_old = |blob: &Listed| blob.modified < blob_limit && kept.allows_removal(&blob.key);
         let old: Vec<Listed> = listed.into_iter().filter(is_old).collect();
         for batch in old.chunks(BATCH) {
-            let batch = still_old(store, batch, blob_limit).await?;
-            remove(store, batch, dry_run, &mut blobs).await?;
+            remove_old_blobs(store, batch, blob_limit, dry_run, &mut blobs).await?;
         }
     }
     Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs, checkpoints, rows], blobs_kept: None })
@@ -293,6 +293,19 @@ pub(super) async fn remove(
     tally.objects += objects.len() as u64;
     tally.size += objects.iter().map(|object| object.size).sum::<u64>();
     if dry_run { Ok(()) } else { store.delete(objects.into_iter().map(|object| object.key)).await }
+}
+
+async fn remove_old_blobs(
+    store: &Store,
+    blobs: &[Listed],
+    limit: SystemTime,
+    dry_run: bool,
+    tally: &mut StoreKindDoc,
+) -> Result<(), StoreError> {
+    let keys: Vec<&str> = blobs.iter().map(|blob| blob.key.as_str()).collect();
+    let deletion =
+        Box::pin(async { remove(store, still_old(store, blobs, limit).await?, dry_run, tally).await });
+    if dry_run { deletion.await } else { store.announcing(&keys, deletion).await }
 }
 
 /// The blobs that were not renewed since they were listed.
@@ -412,7 +425,7 @@ pub async fn renew(store: &Store, manifest: BlobId) -> Result<bool, StoreError> 
             return Ok(true);
         }
         let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(false) };
-        store.put_at(&id.store_key(), bytes).await.map(|()| true)
+        store.store_blobs(vec![(id, bytes)]).await.map(|()| true)
     };
     has_all(content(store, manifest).await?, one).await
 }

@@ -70,6 +70,10 @@ fn lost_pack_of_a_workdir_is_named_and_sent_again() {
     let mut cluster = Cluster::start(1, 0, &[]);
     let jobs = LOSSES.map(|loss| {
         let workdir = project(&cluster, &loss.label(), &loss.label());
+        // A folder of few objects gets no proof.
+        for n in 0..10 {
+            std::fs::write(workdir.join(format!("weights-{n}")), vec![n; 200 << 10]).unwrap();
+        }
         let file = job_file(&cluster, loss, &json!({"workdir": workdir, "run": "head -n 1 files/7"}));
         let job = cluster.submit(&file);
         (loss, file, job, loss.cause(&cluster, "blobs"))
