@@ -38,8 +38,9 @@ fn stamp_is_trusted_only_after_a_tick_of_its_file_system() {
 fn stamp_of_a_server_is_trusted_by_its_first_sighting_whatever_its_clock_says() {
     for offset_ms in [-86_400_000, 0, 86_400_000] {
         let memory = HashMemory::default();
-        let settled =
-            |ms| memory.settled_on(FileSystem::Network, stamp(1), Writers::Unknown, after(offset_ms + ms));
+        let settled = |ms: i64| {
+            memory.settled_on(FileSystem::Network, stamp(1), Writers::Unknown, after(offset_ms + ms))
+        };
         assert!(settled(0).is_none() && settled(59_000).is_none());
         let settled = settled(60_000).unwrap();
         let hashed = Hashed { chunks: vec![BlobId::of(b"abc")], is_lfs_pointer: false };
