@@ -239,7 +239,7 @@ def run(args: argparse.Namespace, row: Row, setup: str) -> list[Figure]:
     with contextlib.ExitStack() as stack:
         top = stack.enter_context(resume_cluster.cluster_folder(args.dir))
         if setup == "dev":
-            return list(row.measure(DevCluster(stack, top, "nobody" if os.geteuid() == 0 else None), args))
+            return list(row.measure(DevCluster(stack, top, "daemon" if os.geteuid() == 0 else None), args))
         figures = list(row.measure(Cluster(stack, top, row.store), args))
         for worker in json.loads(muster("workers", "--output", "json"))["workers"]:
             if worker["task_isolation"] != "sandbox":
