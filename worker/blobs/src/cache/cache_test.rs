@@ -337,7 +337,9 @@ async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
     std::fs::rename(first.join("lib/old"), first.join("lib/new")).unwrap();
     std::fs::rename(first.join("lib/1"), first.join("lib/2")).unwrap();
     std::fs::write(first.join("result"), "r").unwrap();
+    let result = std::fs::File::open(first.join("result")).unwrap();
     cache.take_back(&rig.top.path().join("1"));
+    assert_eq!(result.metadata().unwrap().nlink(), 0, "the cache does not count what a task has written");
 
     std::fs::write(dir.join("main.sh"), "two").unwrap();
     let edit = rig.submitted(&dir, &[]).await;

@@ -125,18 +125,20 @@ impl Cache {
     /// Takes the copies out of the directory of an attempt, before it is removed. None of its processes may live.
     /// They count for the limit, and are the first to go. Blocks.
     pub fn take_back(&self, root: &Path) {
-        let mut state = self.state.lock();
-        let own: Vec<_> = state.copies.lent.extract_if(.., |(place, _)| place.starts_with(root)).collect();
+        let mut own: Vec<_> =
+            self.state.lock().copies.lent.extract_if(.., |(place, _)| place.starts_with(root)).collect();
+        // The task may have replaced a directory by a link, and its files may be kept for its user.
+        let is_own = |dir: &Path| dir.symlink_metadata().is_ok_and(|found| found.is_dir());
+        own.retain(|(place, _)| place.ancestors().take_while(|dir| *dir != root).all(is_own));
+        // Stored outputs and saves can be far larger than the tree, whose size alone is counted.
+        own.retain(|(place, copy)| copy.prune(place, &copy.listing).is_ok());
         if own.is_empty() {
             return;
         }
+        let mut state = self.state.lock();
         for (place, copy) in own {
             let id = BlobId(rand::random());
-            // The task may have replaced a directory by a link, and its files may be kept for its user.
-            let is_own = |dir: &Path| dir.symlink_metadata().is_ok_and(|found| found.is_dir());
-            if place.ancestors().take_while(|dir| *dir != root).all(is_own)
-                && fs::rename(&place, self.top(id)).is_ok()
-            {
+            if fs::rename(&place, self.top(id)).is_ok() {
                 state.slots.insert(id, Slot { bytes: copy.listing.tree.size(), ..Slot::default() });
                 state.copies.spare.push((id, copy));
             }
