@@ -146,6 +146,30 @@ fn results_of_here_are_its_changed_and_removed_files() {
     assert_eq!((read("rows.txt").lines().count(), read("done").as_str()), (6, "item"));
 }
 
+/// With 300 files, the workdir is a view if the worker can mount one.
+#[test]
+fn results_in_a_viewed_workdir_return_without_its_shipped_files() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let dir = project(&cluster);
+    std::fs::create_dir_all(dir.join("data/run/out")).unwrap();
+    for n in 0..300 {
+        std::fs::write(dir.join(format!("data/{n}")), n.to_string()).unwrap();
+    }
+    for (name, text) in [("rows.txt", "head\n"), ("out/position", "0"), ("todo", "item"), ("config", "c")] {
+        std::fs::write(dir.join("data/run").join(name), text).unwrap();
+    }
+    let text = "workdir: project\ntasks:\n  t:\n    run: cd data/run && exec sh ../../score.sh\n    \
+                checkpoint: {dir: data/run/out, settle: 300ms, grace: 1s}\n    \
+                outputs: {rows: {path: data/run/rows.txt}, files: {path: ., changed: true}}\n";
+    let job = cluster.submit(&cluster.file("job.yaml", text));
+    resume_and_succeed(&cluster, job, 1);
+    assert_eq!(artifact(&cluster, &format!("{job}.t.rows")), "head\n1\n2\n3\n4\n5\n6\n");
+    let to = cluster.dir.path().join("results");
+    let _ = cluster.cli.run(&["artifact", "get", &format!("{job}.t.files"), &to.display().to_string()]).ok();
+    let found = ["run/done", "run/config", "7"].map(|name| to.join("data").join(name).exists());
+    assert_eq!(found, [true, false, false]);
+}
+
 #[test]
 fn results_travel_with_a_commit_and_not_to_another_job() {
     let cluster = Cluster::start(1, 1, &WORKER);

@@ -2,6 +2,7 @@
 
 use super::records::Record;
 use muster_host::task_paths;
+use muster_host::views::UpperLayer;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::artifacts::tree::times::Modified;
@@ -36,6 +37,7 @@ pub(super) struct Scope {
     /// `checkpoint.dir`, which the save has.
     pub folder: Option<String>,
     placed: (i64, i64),
+    upper: Option<UpperLayer>,
 }
 
 impl ResultPlaces {
@@ -98,6 +100,7 @@ impl Scope {
             changed: has_changed_files.then(|| area_of(&start).to_owned()),
             folder,
             placed: task_paths::placed_at(root),
+            upper: UpperLayer::of(root)?,
         })
     }
 
@@ -113,6 +116,11 @@ impl Scope {
     /// Whether a time is that of a change by the task.
     pub fn is_since_start(&self, (seconds, nanos): Modified) -> bool {
         (seconds, i64::from(nanos)) >= self.placed
+    }
+
+    /// Whether a shipped directory has new times only because a view has copied it.
+    pub fn is_copied_up(&self, dir: &str) -> bool {
+        self.upper.as_ref().is_some_and(|upper| upper.has_copied_up(dir))
     }
 
     /// The path in the attempt to which the link at `link` leads with its text `to`, by names alone.

@@ -98,6 +98,15 @@ fn write_mapped(path: &Path, byte: u8) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether this process has the mounts of the one that has started it. Otherwise its next start gets other ones.
+#[must_use]
+pub fn has_mounts_of_parent() -> bool {
+    let mounts = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+    // The first process of a container has no parent, and all others end with it.
+    let parent = std::os::unix::process::parent_id();
+    mounts(&parent.to_string()).is_none_or(|theirs| Some(theirs) == mounts("thread-self"))
+}
+
 /// For each process whose arguments `is_meant`, whether it has the mounts of this one.
 pub fn sees_mounts(is_meant: impl Fn(&[&[u8]]) -> bool) -> Vec<bool> {
     let own = fs::read_link("/proc/self/ns/mnt").ok();
@@ -112,7 +121,9 @@ pub fn sees_mounts(is_meant: impl Fn(&[&[u8]]) -> bool) -> Vec<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{beneath, hard_link, is_view, record_of, remove, rename, restore, written};
+    use super::super::{
+        UpperLayer, beneath, hard_link, is_view, record_of, remove, rename, restore, written,
+    };
     use super::*;
 
     const OWNER: Owner = Owner { uid: 5_001, gid: 5_002 };
@@ -171,6 +182,24 @@ mod tests {
             let found = outside.metadata().unwrap();
             assert_eq!((found.ino(), found.nlink(), inside.exists()), (inode, 2, false));
         });
+    }
+
+    #[test]
+    fn view_tells_a_written_directory_from_a_moved_and_a_new_one() {
+        with_view(|_, root| {
+            let (upper, work) = (UpperLayer::of(root).unwrap().unwrap(), root.join("work"));
+            fs::write(work.join("dir/old"), "changed").unwrap();
+            assert!(upper.has_copied_up("work/dir"));
+            fs::rename(work.join("dir"), work.join("moved")).unwrap();
+            fs::create_dir(work.join("dir")).unwrap();
+            assert!(!upper.has_copied_up("work/moved") && !upper.has_copied_up("work/dir"));
+        });
+    }
+
+    #[test]
+    fn view_needs_the_mounts_of_the_parent() {
+        with_view(|_, _| assert!(!has_mounts_of_parent()));
+        assert!(has_mounts_of_parent());
     }
 
     #[test]

@@ -43,6 +43,11 @@ pub fn can_view(dir: &Path, level: Level, engines: &[Engine]) -> bool {
 
 /// A task whose starter has other mounts than this agent would get empty directories.
 fn check_namespaces(dir: &Path, engines: &[Engine]) -> Result<(), ProbeFault> {
+    // As with `PrivateMounts=`. The next agent would mount a second view beside that of a running task, and read old
+    // files in it.
+    if !views::has_mounts_of_parent() {
+        return Err(ProbeFault::Unseen("the process that starts the agent"));
+    }
     let is_own_shim = |arguments: &[&[u8]]| {
         arguments.contains(&&b"shim"[..]) && arguments.contains(&dir.as_os_str().as_bytes())
     };
