@@ -1,13 +1,19 @@
 //! Stops, outages, requests, gangs and the end of an attempt. The results are in `results/lane_test`.
 
 use crate::test_rig::{Rig, WALL_MS, failure, snapshot};
-use crate::{Event, FailureKind, Leftover, Records, Setup, UnsavedWork};
+use crate::{
+    Event, FailureKind, Leftover, Note, Records, ScanCost, Setup, Snapshot, SnapshotError, Topic, UnsavedWork,
+};
 use muster_grading::CandidateKind::{Amendment, Save};
 use muster_grading::Manner::{Finished, Killed, Stopped};
+use muster_grading::Weight;
+use muster_grading::pairing::Participation::{Saves, Silent};
 use muster_model::jobs::checkpoint::SaveAnswer;
 use muster_model::jobs::left_save::PLACE_FOLLOWS;
 use muster_model::training::grade::{Doubt, DoubtKind};
 use muster_model::training::last_save::UnsavedCause;
+use muster_model::training::risk::RiskCause;
+use std::time::Duration;
 
 const REJECTED: &str = "step-10.pt was not committed: the store says no; ask an operator";
 
@@ -88,6 +94,17 @@ fn complete_save_takes_the_place_of_a_rejected_one() {
     rig.commit(20);
     assert_eq!(rig.exit(Stopped), "close");
     assert_eq!((rig.ending().failure(), rig.ending().cause), (None, None));
+}
+
+#[test]
+fn pause_after_a_scan_grows_with_its_cost_and_is_shorter_during_a_save() {
+    for (is_active, expected) in [(false, "2100: upload 10"), (true, "400: upload 10")] {
+        let mut rig = Rig::watching();
+        rig.cost = ScanCost { cpu: Duration::from_millis(100), is_active, ..ScanCost::default() };
+        rig.pass_to(100);
+        rig.snapshots.push(snapshot(Save, 10));
+        assert_eq!(rig.pass_to(3_000), expected);
+    }
 }
 
 // ---- Stops.
@@ -348,6 +365,16 @@ fn request_commits_the_watched_folder_and_ends_the_commits_of_the_watch() {
     assert_eq!([rig.save(20), rig.exit(Finished)], ["", "close"]);
 }
 
+#[test]
+fn request_tries_three_times_to_find_the_folder_at_rest() {
+    for (changes, expected) in [(2, "upload 15"), (3, "reply (the store says no)")] {
+        let mut rig = Rig::watching();
+        rig.demanded.extend((0..changes).map(|_| Err(SnapshotError::Changed(failure(FailureKind::Changed)))));
+        rig.demanded.push_back(Ok(snapshot(Save, 10)));
+        assert_eq!(rig.request(15, 5_000), expected);
+    }
+}
+
 // ---- Gangs.
 
 #[test]
@@ -385,6 +412,60 @@ fn stop_of_one_rank_waits_for_the_save_of_the_other() {
     first.view.is_saving = false;
     first.pass_to(5_000);
     assert_eq!(second.pass_to(9_000), "5050: may signal after a wait");
+}
+
+#[test]
+fn rank_without_saves_counts_as_saving_once_it_has_stored_rows() {
+    for (weight, participation) in [(Weight::Report, Silent), (Weight::Rows, Saves)] {
+        let [mut first, mut second] = Rig::gang();
+        first.save(10);
+        second.demanded.push_back(Ok(Snapshot { weight, ..snapshot(Amendment, 10) }));
+        second.verdict(10, SaveAnswer::Waits);
+        second.pass_to(8_000);
+        assert_eq!(second.uploaded(), "report 10");
+        second.committed(10);
+        let expected = Note::Participation { rank: 1, participation };
+        assert_eq!(second.note(Topic::Participation, 1), Some(expected), "{weight:?}");
+    }
+}
+
+#[test]
+fn ended_rank_does_not_wake_for_further_reports() {
+    let [mut first, mut second] = Rig::gang();
+    assert_eq!([first.save(10), second.save(10)], ["100: upload 10"; 2]);
+    assert_eq!(second.exit(Stopped), "");
+    // It only reads whether rank 0 has gone on.
+    assert_eq!(second.saver.wake_ms(), Some(2_100));
+}
+
+// ---- The warning about changes without a checkpoint.
+
+#[test]
+fn complete_checkpoint_ends_the_warning() {
+    let mut rig = Rig::watching();
+    rig.is_at_risk = true;
+    rig.pass_to(1_000);
+    assert!(rig.saver.summary().risk.is_some());
+    rig.is_at_risk = false;
+    rig.commit(10);
+    assert_eq!(rig.saver.summary().risk, None);
+    assert_eq!(rig.pass_to(2_000), "1200: hint (a complete checkpoint is committed now)");
+}
+
+#[test]
+fn commit_is_the_cause_of_the_warning_only_after_ten_seconds() {
+    let [mut rig, _] = Rig::gang();
+    let cause_at = |rig: &mut Rig, at_ms: u64| {
+        rig.pass_to(at_ms);
+        rig.saver.summary().risk.unwrap().cause
+    };
+    rig.is_at_risk = true;
+    rig.save(10);
+    // The check at 1 s is the first to see the commit.
+    assert_eq!(cause_at(&mut rig, 10_000), RiskCause::Unknown);
+    assert_eq!(cause_at(&mut rig, 11_000), RiskCause::SlowUpload);
+    rig.uploaded();
+    assert_eq!(cause_at(&mut rig, 12_000), RiskCause::Unpaired);
 }
 
 // ---- What the log of the task says.

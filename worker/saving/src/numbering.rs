@@ -203,6 +203,20 @@ mod tests {
     }
 
     #[test]
+    fn only_an_exact_addition_to_its_save_replaces_the_resumed_checkpoint() {
+        let resumed = UsedSteps { newest: Some(NewestCommit::resumed(10, None)), ..after(Exact) };
+        for (facts, expected) in [
+            (facts(Amendment, Exact, 0, None), (10, 1)),
+            (facts(Amendment, WithDoubtfulFile, 0, None), (11, 0)),
+            (facts(Amendment, Exact, 1, None), (11, 0)),
+            (facts(Save, Exact, 0, None), (11, 0)),
+        ] {
+            let Address { step, revision } = place(facts, resumed).address;
+            assert_eq!((step, revision), expected, "{facts:?}");
+        }
+    }
+
+    #[test]
     fn step_is_of_the_names_or_the_metrics_or_a_count() {
         let unnamed = facts(Save, Exact, 2, None);
         let skipped = UsedSteps { highest_kept: Some(12), ..after(Exact) };

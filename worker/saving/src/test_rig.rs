@@ -4,7 +4,8 @@
 use crate::results::Captured;
 use crate::{
     Action, Ending, Event, Exit, Failure, FailureKind, FolderLayout, FolderView, GangLayout, Leftover, Note,
-    Now, Records, Request, RequestId, Saver, ScanCost, ScanOrder, ScanReport, Setup, Snapshot, Topic, Upload,
+    Now, Records, Request, RequestId, RiskFinding, Saver, ScanCost, ScanOrder, ScanReport, Setup, Snapshot,
+    SnapshotError, Topic, Upload,
 };
 use muster_grading::pairing::{Address, Rotation, SaveId};
 use muster_grading::{CandidateKind, Manner, SaveFacts, Weight};
@@ -14,6 +15,7 @@ use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::training::results::{
     Coverage, RankResults, ResultsAnswer, ResultsId, ResultsReport, StoredResults,
 };
+use muster_model::training::risk::{RiskCause, RiskWarning};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -35,6 +37,11 @@ pub(crate) struct Rig {
     pub view: FolderView,
     pub snapshots: Vec<Snapshot>,
     pub leftover: Option<Leftover>,
+    pub cost: ScanCost,
+    /// What the next scans with a demand find.
+    pub demanded: VecDeque<Result<Snapshot, SnapshotError>>,
+    /// While it is set, each check of the risk gives a warning.
+    pub is_at_risk: bool,
     /// What a look finds.
     pub written_ms: Option<i64>,
     /// What the next captures find. Later ones find changes.
@@ -88,6 +95,9 @@ impl Rig {
             view: FolderView::default(),
             snapshots: Vec::new(),
             leftover: None,
+            cost: ScanCost::default(),
+            demanded: VecDeque::new(),
+            is_at_risk: false,
             written_ms: None,
             captures: VecDeque::new(),
             store_error: None,
@@ -242,6 +252,10 @@ impl Rig {
         self.saver.summary().ending.expect("the attempt is over")
     }
 
+    pub fn note(&self, topic: Topic, rank: u32) -> Option<Note> {
+        self.notes.borrow().get(&(topic, rank)).cloned()
+    }
+
     fn answer(&mut self, action: Action) -> Option<Event> {
         match action {
             Action::Scan(order) => Some(Event::Scanned(self.scan(&order))),
@@ -259,8 +273,7 @@ impl Rig {
                 None
             }
             Action::ReadNotes { topic, ranks } => {
-                let notes =
-                    ranks.filter_map(|rank| self.notes.borrow().get(&(topic, rank)).cloned()).collect();
+                let notes = ranks.filter_map(|rank| self.note(topic, rank)).collect();
                 Some(Event::NotesRead { topic, notes })
             }
             Action::WriteNote(note) => {
@@ -279,6 +292,11 @@ impl Rig {
     }
 
     fn scan(&mut self, order: &ScanOrder) -> ScanReport {
+        match order.demand.and_then(|_| self.demanded.pop_front()) {
+            Some(Ok(snapshot)) => self.snapshots.push(snapshot),
+            Some(Err(error)) => return ScanReport { error: Some(error), ..ScanReport::default() },
+            None => {}
+        }
         let mut snapshots = Vec::new();
         for mut snapshot in std::mem::take(&mut self.snapshots) {
             self.taken += 1;
@@ -288,10 +306,16 @@ impl Rig {
             snapshots.push(Arc::new(Snapshot { number: self.taken, made_ms: self.now_ms, id, ..snapshot }));
         }
         let is_saving = self.view.is_saving && order.awaited_until_ms.is_some();
+        let risk = (self.is_at_risk && order.risk.is_due).then(|| {
+            let cause = order.risk.cause.clone().unwrap_or(RiskCause::Unknown);
+            let warning = RiskWarning { rank: order.rank, cause, done: None };
+            RiskFinding { warning: Some(warning), resumes_from_saves: false }
+        });
         ScanReport {
             snapshots,
             view: Some(FolderView { is_saving, ..self.view.clone() }),
-            cost: Some(ScanCost::default()),
+            cost: Some(self.cost),
+            risk,
             leftover: self.leftover.take(),
             ..ScanReport::default()
         }

@@ -40,6 +40,7 @@ fn treat(files: &[ResultFile], order: CaptureOrder, form: Form) -> Vec<Treatment
 fn open_file_is_treated_by_its_name_its_age_and_its_history() {
     for (path, born_ms, history, expected) in [
         ("train.log", AFTER, History::New, StoreBeginning(None)),
+        ("worker-1.log", AFTER, History::New, StoreBeginning(None)),
         ("study.db", AFTER, History::New, Store),
         ("model.tmp", AFTER, History::New, LeaveOut(None)),
         ("model.tmp", BEFORE, History::New, StoreBeginning(None)),
@@ -105,6 +106,13 @@ fn short_file_of_an_ended_task_comes_back_if_it_was_flushed_for_the_save() {
             "{saved_ms} {signalled_ms:?}"
         );
     }
+}
+
+#[test]
+fn empty_file_was_not_flushed_for_the_save() {
+    let mut files = series(BEFORE, &[2_000, 0]);
+    files.iter_mut().for_each(|file| file.path = file.path.replace("npy", "bin"));
+    assert_eq!(treat(&files, KILLED, Form::Unknown), [Store, LeaveOut(Some(WriteAgain))]);
 }
 
 #[test]
