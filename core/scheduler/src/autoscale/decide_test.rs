@@ -1,6 +1,7 @@
 //! Tests of scaling decisions for small fleets. Each compares the complete decision.
 
 use super::*;
+use crate::queues::waiting::READS_NO_PACKS;
 use crate::{Kept, ReservationSet, Waiting};
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::gang::Gang;
@@ -188,6 +189,17 @@ pub(super) fn gang(ranks: u32) -> Gang {
 
 pub(super) fn pairs(wanted: &[(&str, u32)]) -> Vec<(String, u32)> {
     wanted.iter().map(|(pool, n)| ((*pool).to_owned(), *n)).collect()
+}
+
+#[test]
+fn worker_that_reads_no_packs_is_replaced_and_adds_no_machine() {
+    for (reservations, idle_since, wanted) in
+        [(0, Tick(0), 1), (READS_NO_PACKS, NOW, 1), (READS_NO_PACKS, Tick(0), 0)]
+    {
+        let scene = Scene { reservations, ..Scene::default() }.pool("a", 8, (0, 9), 10);
+        let scene = scene.worker("a", 8, Some(idle_since)).waits(gpus(8), 1, None);
+        assert_eq!(scene.wanted(), pairs(&[("a", wanted)]));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use super::pools::{Pool, workers_of};
 use super::situation::{Ability, Machine, MachineState, Situation};
+use crate::queues::waiting::READS_NO_PACKS;
 use muster_model::ids::WorkerId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -64,7 +65,9 @@ pub(super) fn choose(
     // Among the needed workers, those that joined last stay.
     let mut idle: Vec<&Machine<'_>> = Vec::new();
     for machine in machines.iter().rev().filter(|m| m.idle_since.is_some() && !chosen.contains(&m.id)) {
-        match needed.get_mut(&machine.ability()).filter(|n| **n > 0 && machine.state == MachineState::Ready) {
+        // Tasks that wait beside an idle worker of the last release need its replacement.
+        let is_useful = machine.state == MachineState::Ready && machine.reservations & READS_NO_PACKS == 0;
+        match needed.get_mut(&machine.ability()).filter(|n| **n > 0 && is_useful) {
             Some(n) => *n -= 1,
             None => idle.push(machine),
         }

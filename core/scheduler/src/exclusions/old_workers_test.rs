@@ -1,7 +1,8 @@
 //! Plans and explanations for a worker of the last release that joins after the cluster version has risen.
 
-use super::owners_test::planned;
+use super::owners_test::{planned, view_of};
 use crate::explain::explain;
+use crate::queues::waiting::READS_NO_PACKS;
 use muster_model::command::Command;
 use muster_model::compat::version::LAST_RELEASE;
 use muster_model::ids::{JobId, TaskNo};
@@ -46,4 +47,12 @@ fn old_worker_gets_no_rank_of_a_gang() {
     let mut test = with_late_worker();
     test.submit(&whole_worker().workers(2, 2));
     assert_eq!(planned(&test), []);
+}
+
+#[test]
+fn old_worker_is_marked_for_the_autoscaler() {
+    let test = with_late_worker();
+    let view = view_of(&test);
+    let marks: Vec<_> = test.state.workers().map(|worker| view.reservations_of(worker)).collect();
+    assert_eq!(marks, [0, READS_NO_PACKS]);
 }

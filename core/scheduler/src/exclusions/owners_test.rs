@@ -14,7 +14,7 @@ fn with_workers(count: u32) -> TestState {
     test
 }
 
-fn view_of(test: &TestState) -> View {
+pub(super) fn view_of(test: &TestState) -> View {
     let mut view = View::default();
     view.learn(test.state.full_delta());
     test.state.workers().for_each(|worker| view.set_connected(worker.id, true));

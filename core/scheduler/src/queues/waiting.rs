@@ -30,7 +30,11 @@ const SPOT: &str = "worker.spot";
 
 /// A set of reservations of operators, with one bit for each that has not ended.
 pub type ReservationSet = u128;
-const _: () = assert!(RESERVATIONS_MAX + 1 < ReservationSet::BITS);
+const _: () = assert!(RESERVATIONS_MAX + 2 < ReservationSet::BITS);
+
+/// Marks a worker that cannot read the cluster's packs, so that no waiting task keeps it. No task is refused by it:
+/// a pool whose image is still old would grow to its maximum.
+pub(crate) const READS_NO_PACKS: ReservationSet = 1 << (RESERVATIONS_MAX + 2);
 
 /// The workers that await a reboot refuse tasks like two more reservations.
 fn reboot_reservation(admission: RebootAdmission) -> ReservationSet {
@@ -45,7 +49,9 @@ impl View {
     #[must_use]
     pub fn reservations_of(&self, worker: &Worker) -> ReservationSet {
         let of_repair = worker.reboot_admission().map_or(0, reboot_reservation);
-        of_repair | self.reservation_set(|reservation| reservation.workers.contains(&worker.spec.name))
+        let is_old = self.version.rules().small_files_are_packed() && self.old_workers.contains(&worker.id);
+        let of_age = if is_old { READS_NO_PACKS } else { 0 };
+        of_repair | of_age | self.reservation_set(|it| it.workers.contains(&worker.spec.name))
     }
 
     /// The reservations that do not admit the task now.
