@@ -4,6 +4,7 @@ use super::owners_test::{planned, view_of};
 use crate::explain::explain;
 use crate::queues::waiting::READS_NO_PACKS;
 use muster_model::command::Command;
+use muster_model::compat::new_settings::NEW_WORKER;
 use muster_model::compat::version::LAST_RELEASE;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::time::Tick;
@@ -55,4 +56,18 @@ fn old_worker_is_marked_for_the_autoscaler() {
     let view = view_of(&test);
     let marks: Vec<_> = test.state.workers().map(|worker| view.reservations_of(worker)).collect();
     assert_eq!(marks, [0, READS_NO_PACKS]);
+}
+
+#[test]
+fn old_worker_does_not_speak_for_an_equal_new_one() {
+    for versions in [[LAST_RELEASE, "0.7.0"], ["0.7.0", LAST_RELEASE]] {
+        let mut test = TestState::new();
+        for (name, version) in ["w1", "w2"].into_iter().zip(versions) {
+            let spec = Box::new(WorkerSpec { version: version.to_owned(), ..worker_spec(name, 8, 0) });
+            let incarnation = Incarnation("a".to_owned());
+            test.apply(Command::Register { spec, incarnation, held: Vec::new() });
+        }
+        test.submit(&whole_worker().array(2, None).constraint(NEW_WORKER));
+        assert_eq!(planned(&test), [(1, if versions[0] == LAST_RELEASE { 2 } else { 1 })]);
+    }
 }

@@ -2,6 +2,7 @@
 //! it has.
 
 use super::score::Free;
+use muster_model::compat::new_settings::is_new_worker;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::WHOLE;
 use muster_model::workers::task_paths::PATHS_LABEL;
@@ -40,7 +41,7 @@ fn kind_attributes<'a>(spec: &'a WorkerSpec) -> impl PartialEq + Debug + 'a {
     let is_common = |name: &str| name != INSTANCE_LABEL && name != PATHS_LABEL;
     let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| is_common(name)).collect();
     let amounts = (spec.cpu_milli, spec.memory, spec.disk, spec.spot, &spec.cuda, &spec.driver);
-    (&spec.pool, labels, amounts, devices)
+    (&spec.pool, labels, amounts, devices, is_new_worker(&spec.version))
 }
 
 /// The key of a group: kind, used CPUs, memory and disk, used devices, what other programs use of the devices,
