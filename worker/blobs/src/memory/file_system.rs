@@ -6,7 +6,10 @@ use std::fs::File;
 pub(super) enum FileSystem {
     /// This machine's clock sets the time of each change, and no program can set it back.
     Local,
-    /// The same with another machine's clock. Only opening a file makes its attributes current.
+    /// The same, but the kernel grants a lease although a program has the file mapped for writing.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has it"))]
+    Overlay,
+    /// As `Local`, with another machine's clock. Only opening a file makes its attributes current.
     Network,
     /// A change can leave the times as they are. FAT and sshfs have no time of change, and tmpfs misses writes
     /// through a mapping.
@@ -16,13 +19,14 @@ pub(super) enum FileSystem {
 impl FileSystem {
     #[cfg(target_os = "linux")]
     pub fn of(file: &File) -> Self {
-        /// ext2 to ext4, XFS, Btrfs, F2FS, ZFS, bcachefs, and overlayfs.
-        const LOCAL: [u32; 7] =
-            [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0xca45_1a4e, 0x794c_7630];
+        /// ext2 to ext4, XFS, Btrfs, F2FS, ZFS, and bcachefs.
+        const LOCAL: [u32; 6] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0xca45_1a4e];
+        const OVERLAY: u32 = 0x794c_7630;
         /// NFS, Lustre, GPFS, CephFS, and BeeGFS.
         const NETWORK: [u32; 5] = [0x6969, 0x0bd0_0bd0, 0x4750_4653, 0x00c3_6400, 0x1983_0326];
         match rustix::fs::fstatfs(file).map(|found| found.f_type as u32) {
             Ok(magic) if LOCAL.contains(&magic) => Self::Local,
+            Ok(OVERLAY) => Self::Overlay,
             Ok(magic) if NETWORK.contains(&magic) => Self::Network,
             _ => Self::Unreliable,
         }

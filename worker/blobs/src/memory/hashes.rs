@@ -183,9 +183,9 @@ impl HashMemory {
         let changed = stamp.changed_at()?;
         let since = match file_system {
             FileSystem::Unreliable => return None,
-            FileSystem::Local if changed <= now => changed,
+            FileSystem::Local | FileSystem::Overlay if changed <= now => changed,
             // A time in the future is one of another clock, too.
-            FileSystem::Local | FileSystem::Network => self.first_seen(stamp, now),
+            FileSystem::Local | FileSystem::Overlay | FileSystem::Network => self.first_seen(stamp, now),
         };
         let age = now.duration_since(since).ok()?;
         (age >= stamp.settles_within(writers)?).then_some(Settled { stamp, file_system })
@@ -204,7 +204,7 @@ impl HashMemory {
     /// `after`: the stamp of the file after it was read.
     pub(crate) fn remember(&self, settled: &Settled, after: Stamp, hashed: Hashed) {
         if after == settled.stamp {
-            let is_local = settled.file_system == FileSystem::Local;
+            let is_local = settled.file_system != FileSystem::Network;
             self.insert(after, if is_local { Knowledge::Local(hashed) } else { Knowledge::Network(hashed) });
         }
     }
