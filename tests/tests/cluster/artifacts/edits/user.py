@@ -200,12 +200,18 @@ def main(top, seed, count, is_racing, command):
     made = edit(top, chance, count)
     with_times = os.environ["TIMES"] == "true"
     allowed = {path: [state] for path, state in task.listing(top, with_times).items()}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
         if is_racing:
             race(top, chance, client, allowed)
-        printed = client.stdout.read()
+        printed, errors = client.communicate()
+    code = client.returncode
+    # Unlike a submission, an upload does not pack again by itself.
+    if is_racing and "artifact" in command and "changed while it was read" in errors:
+        again = subprocess.run(command, capture_output=True, text=True, check=False)
+        printed, errors, code = again.stdout, again.stderr, again.returncode
+    print(errors, file=sys.stderr)
     print(json.dumps({"edits": made, "printed": printed.strip(), "allowed": allowed}))
-    sys.exit(client.returncode)
+    sys.exit(code)
 
 
 if __name__ == "__main__":
