@@ -5,6 +5,7 @@ use crate::links::Root;
 use crate::pack::{Part, pack_parts};
 use crate::select::credentials::{has_credentials, target_of};
 use crate::{BlobError, OutsideTarget, Packed, Warning, is_environment};
+use muster_host::shipped_folders::Arrivals;
 use muster_host::task_paths;
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -58,6 +59,7 @@ pub struct ChangedFiles {
     pub out: PathBuf,
     /// The `ctime` from which on a file in `start` is not a shipped one.
     pub since: (i64, i64),
+    pub arrivals: Arrivals,
     /// Files and folders in these directories that are stored in another way.
     pub except: HashSet<PathBuf>,
 }
@@ -198,7 +200,8 @@ impl ChangedFiles {
         };
         // Unlike the time of modification, this one is also new for files that were unpacked or moved.
         let is_new = |entry: &DirEntry| {
-            entry.metadata().is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= self.since)
+            self.arrivals.contains(entry.path())
+                || entry.metadata().is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= self.since)
         };
         let mut files = Vec::new();
         let mut links = Vec::new();
@@ -345,6 +348,7 @@ mod tests {
             above: None,
             out: top.join("out"),
             since,
+            arrivals: Arrivals::default(),
         }
     }
 

@@ -21,6 +21,7 @@ pub mod process_table;
 pub mod processes;
 pub mod replace;
 pub mod running_stderr;
+pub mod shipped_folders;
 pub mod slurm_dir;
 pub mod sockets;
 pub mod spare_disk;

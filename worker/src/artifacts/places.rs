@@ -9,6 +9,7 @@ use crate::shim::client::launch::{restored_at, restored_folder, stored_paths};
 use muster_blobs::ChangedFiles;
 use muster_checkpoints::folder::{self, restored_files};
 use muster_format::Stored;
+use muster_host::shipped_folders::Arrivals;
 use muster_host::task_paths::placed_at;
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
@@ -107,6 +108,7 @@ impl Places {
             within: None,
             out: dirs.out.clone(),
             since: placed_at(&dirs.root),
+            arrivals: with_rights_of(&dirs.out, || Arrivals::of(&dirs.root)),
             except: named.iter().map(|path| self.path(path)).chain(targets).collect(),
         }
     }
@@ -212,9 +214,10 @@ impl Places {
         let restored = restored_at(root).filter(|_| has_restored(root, &self.start, &output));
         let intact = restored.map(|_| restored_files(root)).unwrap_or_default();
         let folder = restored_folder(root).map(|folder| self.start.join(folder));
+        let arrivals = with_rights_of(&self.out, || Arrivals::of(root));
         let is_new = |path: &Path, found: &std::fs::Metadata| match restored.zip(folder.as_ref()) {
             Some((restored, folder)) if path.starts_with(folder) => is_written_after(found, restored),
-            _ => is_changed(found, placed),
+            _ => arrivals.contains(path) || is_changed(found, placed),
         };
         let is_unchanged = |entry: &DirEntry| {
             let path = entry.path();
@@ -273,6 +276,14 @@ pub(crate) fn is_in_start(root: &Path, in_out: &Path, start: &Path, below: &str)
     // Unlike the time of modification, this one is also new for files that were unpacked or moved.
     let placed = placed_at(root);
     files_of(start, below).any(|file| (file.found.ctime(), file.found.ctime_nsec()) >= placed)
+        || has_moved_files(root, &start.join(below))
+}
+
+/// Whether an `output` has a file of a folder that the task has moved.
+fn has_moved_files(root: &Path, output: &Path) -> bool {
+    let arrivals = Arrivals::of(root);
+    let mut all = WalkDir::new(output).into_iter().flatten();
+    all.any(|entry| !entry.file_type().is_dir() && arrivals.contains(entry.path()))
 }
 
 #[cfg(test)]

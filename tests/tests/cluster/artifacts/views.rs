@@ -109,3 +109,33 @@ fn view_outlasts_its_agent_and_leaves_the_written_files() {
         until("the kept file", SOON, || std::fs::read_to_string(&kept).map_err(|error| error.to_string()));
     assert_eq!(result, "7");
 }
+
+#[test]
+fn files_of_moved_folders_are_results_and_those_beside_a_written_one_are_not() {
+    let cluster = Cluster::start(1, 1, &[&["--isolation", "none"][..], &WORKER].concat());
+    // The larger folder gets a view.
+    for (count, keep) in [(3, None), (300, None), (300, Some("final"))] {
+        let top = cluster.dir.path().join(format!("moving-{count}-{}", keep.is_some()));
+        let files = (0..count).map(|n| format!("lib/{n}")).chain(["a/deep/f", "best/w"].map(String::from));
+        for path in files.map(|name| top.join(name)) {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(&path, "old").unwrap();
+        }
+        let script = "mv a final; mv best previous; echo >previous/note; echo >lib/new";
+        let how = keep.map_or(vec!["--here"], |path| vec!["--workdir", ".", "--keep", path]);
+        let run = [&["run", "-d"][..], &how, &["--", "sh", "-c", script]].concat();
+        let job = cluster.cli.run_in(&top, &[], &run).ok().trim().to_owned();
+        let doc = cluster.finished(job.parse().unwrap(), SOON);
+        assert_eq!(doc["state"], "succeeded", "{doc:#}");
+
+        let _ = cluster.cli.run_in(&top, &[], &["artifact", "get", &job, "got"]).ok();
+        let found = std::process::Command::new("find")
+            .args(["got", "-type", "f", "-printf", "%f\\n"])
+            .current_dir(&top)
+            .output();
+        let found = String::from_utf8(found.unwrap().stdout).unwrap();
+        let mut got: Vec<&str> = found.lines().collect();
+        got.sort_unstable();
+        assert_eq!(got, if keep.is_some() { &["f"][..] } else { &["f", "new", "note", "w"] });
+    }
+}

@@ -134,7 +134,7 @@ impl Lister<'_> {
                 self.add(path.to_owned(), node, is_own, 0);
                 break;
             } else if node.is_dir() {
-                is_own |= self.has_arrived(path, &node);
+                is_own |= self.scope.has_arrived(path);
                 self.listing.above.insert(path.to_owned(), node);
             } else {
                 break;
@@ -214,7 +214,7 @@ impl Lister<'_> {
     fn add(&mut self, path: String, mut node: Node, is_own: bool, depth: usize) {
         let is_new = is_own || self.scope.is_since_start(node.changed);
         if node.is_dir() {
-            let is_own = is_own || self.has_arrived(&path, &node);
+            let is_own = is_own || (is_new && self.scope.has_arrived(&path));
             self.directories.push(Directory { path: path.clone(), is_own, is_changed: is_new, depth });
         }
         // The next attempt has another directory.
@@ -236,15 +236,6 @@ impl Lister<'_> {
         let Kind::Link { to } = &node.kind else { return };
         let target = self.scope.target_of(path, to).and_then(|target| joined(&target, rest));
         self.tops.extend(target.map(|path| Top { path, rule, links: links + 1 }));
-    }
-
-    /// Whether the task has created a directory, or has moved it here. The files in a moved one keep their times.
-    /// A change of its entries sets both of its own times, and a move only one.
-    fn has_arrived(&self, path: &str, node: &Node) -> bool {
-        let is_born = node.born.is_some_and(|born| self.scope.is_since_start(born));
-        self.scope.is_since_start(node.changed)
-            && (is_born || node.changed != node.modified)
-            && !self.scope.is_copied_up(path)
     }
 
     fn is_saved(&self, path: &str) -> bool {

@@ -1,8 +1,8 @@
 //! Which paths of an attempt can have results. Out of scope: what is there ([`super::listing`]).
 
 use super::records::Record;
+use muster_host::shipped_folders::ShippedFolders;
 use muster_host::task_paths;
-use muster_host::views::UpperLayer;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::artifacts::shipped_code::CHANGED_FILES;
 use muster_model::artifacts::tree::times::Modified;
@@ -37,7 +37,7 @@ pub(super) struct Scope {
     /// `checkpoint.dir`, which the save has.
     pub folder: Option<String>,
     placed: (i64, i64),
-    upper: Option<UpperLayer>,
+    folders: ShippedFolders,
 }
 
 impl ResultPlaces {
@@ -100,7 +100,7 @@ impl Scope {
             changed: has_changed_files.then(|| area_of(&start).to_owned()),
             folder,
             placed: task_paths::placed_at(root),
-            upper: UpperLayer::of(root)?,
+            folders: muster_isolation::with_rights_of(&root.join(OUT), || ShippedFolders::of(root))?,
         })
     }
 
@@ -118,9 +118,9 @@ impl Scope {
         (seconds, i64::from(nanos)) >= self.placed
     }
 
-    /// Whether a shipped directory has new times only because a view has copied it.
-    pub fn is_copied_up(&self, dir: &str) -> bool {
-        self.upper.as_ref().is_some_and(|upper| upper.has_copied_up(dir))
+    /// Whether the task has created a directory, or has moved it here. The files in a moved one keep their times.
+    pub fn has_arrived(&self, dir: &str) -> bool {
+        self.folders.has_arrived(&self.place(dir))
     }
 
     /// The path in the attempt to which the link at `link` leads with its text `to`, by names alone.

@@ -65,6 +65,7 @@ impl Task {
         for path in &self.shipped {
             write(&root.join("work").join(path), "shipped");
         }
+        muster_host::shipped_folders::ShippedFolders::record(&root).unwrap();
         let mark = || {
             write(&root.join(PLACED), "name");
             changed_at(&root.join(PLACED).metadata().unwrap())

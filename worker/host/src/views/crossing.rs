@@ -3,8 +3,7 @@
 
 use super::kernel;
 use super::mounting::{SKELETON, record_of};
-use rustix::fs::{Mode, OFlags, openat};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -47,28 +46,6 @@ pub fn written(dir: &Path) -> io::Result<Option<Vec<PathBuf>>> {
         let all = WalkDir::new(dir).contents_first(true).into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok(Some(all.into_iter().filter(|entry| !is_whiteout(entry)).map(DirEntry::into_path).collect()))
     })
-}
-
-/// The directory of an attempt beneath its view.
-#[derive(Debug)]
-pub struct UpperLayer(File);
-
-impl UpperLayer {
-    /// `None` if it has no view.
-    ///
-    /// # Errors
-    /// As [`beneath`].
-    pub fn of(root: &Path) -> io::Result<Option<Self>> {
-        is_view(root).then(|| beneath(root, || File::open(root).map(Self))).transpose()
-    }
-
-    /// Whether `dir`, relative to the root, is a directory of a tree that was not renamed. The first write anywhere
-    /// below it makes the kernel copy it here, with the times of birth and change of a new one.
-    #[must_use]
-    pub fn has_copied_up(&self, dir: &str) -> bool {
-        let how = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        openat(&self.0, dir, how, Mode::empty()).is_ok_and(|dir| kernel::is_copied_up(&dir))
-    }
 }
 
 /// Whether the entry only hides one of a lower layer.

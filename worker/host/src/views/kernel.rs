@@ -158,12 +158,6 @@ pub fn has_redirect(dir: &Path, to: &str) -> bool {
     rustix::fs::lgetxattr(dir, REDIRECT, &mut found[..]) == Ok(to.len()) && found == to.as_bytes()
 }
 
-/// Whether a directory of the root continues the lower one of its name.
-pub fn is_copied_up(dir: &OwnedFd) -> bool {
-    let has = |name: &str| rustix::fs::fgetxattr(dir, name, &mut [0_u8; 0][..]).is_ok();
-    has(ORIGIN) && !has(REDIRECT)
-}
-
 /// Keeps a view from taking a file of an earlier one for the lower file from which it was copied.
 pub fn forget_origin(path: &Path) {
     // Most files have none.

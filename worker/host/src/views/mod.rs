@@ -13,7 +13,7 @@ mod layers;
 mod mounting;
 mod probe;
 
-pub use crossing::{UpperLayer, beneath, hard_link, is_view, rename, written};
+pub use crossing::{beneath, hard_link, is_view, rename, written};
 pub use layers::{files_of, lay_over, lies_over};
 pub use mounting::{Durability, LAYERS_MAX, Owner, View, ViewedTree, record_of, remove, restore};
 pub use probe::{ProbeFault, has_mounts_of_parent, probe, sees_mounts};

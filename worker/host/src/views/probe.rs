@@ -121,10 +121,9 @@ pub fn sees_mounts(is_meant: impl Fn(&[&[u8]]) -> bool) -> Vec<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{
-        UpperLayer, beneath, hard_link, is_view, record_of, remove, rename, restore, written,
-    };
+    use super::super::{beneath, hard_link, is_view, record_of, remove, rename, restore, written};
     use super::*;
+    use crate::shipped_folders::ShippedFolders;
 
     const OWNER: Owner = Owner { uid: 5_001, gid: 5_002 };
 
@@ -187,12 +186,14 @@ mod tests {
     #[test]
     fn view_tells_a_written_directory_from_a_moved_and_a_new_one() {
         with_view(|_, root| {
-            let (upper, work) = (UpperLayer::of(root).unwrap().unwrap(), root.join("work"));
-            fs::write(work.join("dir/old"), "changed").unwrap();
-            assert!(upper.has_copied_up("work/dir"));
-            fs::rename(work.join("dir"), work.join("moved")).unwrap();
-            fs::create_dir(work.join("dir")).unwrap();
-            assert!(!upper.has_copied_up("work/moved") && !upper.has_copied_up("work/dir"));
+            let (folder, moved) = (root.join("work/dir"), root.join("work/moved"));
+            ShippedFolders::record(root).unwrap();
+            let shipped = ShippedFolders::of(root).unwrap();
+            fs::write(folder.join("old"), "changed").unwrap();
+            assert!(!shipped.has_arrived(&folder));
+            fs::rename(&folder, &moved).unwrap();
+            fs::create_dir(&folder).unwrap();
+            assert!(shipped.has_arrived(&moved) && shipped.has_arrived(&folder));
         });
     }
 

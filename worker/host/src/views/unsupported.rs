@@ -45,8 +45,4 @@ pub fn has_redirect(_: &Path, _: &str) -> bool {
     false
 }
 
-pub fn is_copied_up(_: &std::os::fd::OwnedFd) -> bool {
-    false
-}
-
 pub fn forget_origin(_: &Path) {}

@@ -11,6 +11,7 @@ use crate::shim::engine::{PROGRAM, RECORD};
 use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
 use muster_checkpoints::{committed, folder, is_own_directory, writing};
 use muster_host::file_clock::{FileClock, changed_at};
+use muster_host::shipped_folders::{self, ShippedFolders};
 use muster_host::task_paths::{PLACED, placed_at};
 use muster_host::{ballast, views};
 use muster_isolation::{ROOM, with_rights_of};
@@ -75,6 +76,7 @@ const OWN: &[&str] = &[
     crate::artifacts::earlier::FILE,
     crate::artifacts::remainder::LAST_STOP,
     PLACED,
+    shipped_folders::RECORD,
     RESTORED,
     LEFT,
     PREPARING,
@@ -109,6 +111,10 @@ const OWN_PREFIXES: [&str; 5] = [
 /// # Errors
 /// Errors of the file system.
 pub async fn mark(dirs: &AttemptDirs, name: &str) -> io::Result<()> {
+    if dirs.work().exists() {
+        let root = dirs.root.clone();
+        muster_proto::tasks::blocking(move || ShippedFolders::record(&root)).await??;
+    }
     write_mark(dirs.root.join(PLACED), name).await
 }
 
