@@ -216,6 +216,29 @@ fn unfinished_result_is_left_out_once_others_were_finished() {
 }
 
 #[test]
+fn first_picture_or_file_of_a_numbered_run_is_left_out_too() {
+    for path in ["img_0.png", "run3/data.bin"] {
+        let mut run = Run::new(None);
+        let mut taken = begin_result(&mut run, path);
+        run.scan(Some(End { manner: Manner::Killed, signalled_ms: None }));
+        taken.append(&mut run.taken);
+        assert!(taken.iter().all(|it| it.left_out.contains(path)), "{path}: {taken:?}");
+    }
+}
+
+#[test]
+fn save_that_begins_at_the_signal_extends_the_grace_however_slowly_it_grows() {
+    let mut run = Run::new(None);
+    let signalled_ms = run.now_ms;
+    run.open = vec!["model.pt"];
+    for piece in 1..=40 {
+        run.write("model.pt", piece * 1_000).now_ms += 600;
+        run.scan(None);
+        assert!(run.grader.is_writing_save(run.now_ms, signalled_ms), "piece {piece}");
+    }
+}
+
+#[test]
 fn new_open_file_comes_along_only_with_a_save_that_was_made_beside_it() {
     let mut run = Run::new(None);
     for _ in 0..2 {

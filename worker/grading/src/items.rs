@@ -14,8 +14,8 @@ impl Grader {
         let is_of_save = file.named_step.is_some() || is_usual_save(path) || stem.contains("rank");
         let is_written_once = file.was_new && !file.is_renamed && !file.is_changed_in_place;
         let is_young = file.changed_ms - file.begun_ms < self.patience_ms();
-        self.may_have_results()
-            && stem.contains('#')
+        self.settings.scope == Scope::Folder
+            && (stem.contains('#') || file.number.is_some())
             && !(is_of_save || file.is_temporary || file.class.is_busy())
             && is_written_once
             && (is_young || is_called_item(stem) || self.habits.has_series(&file.role))

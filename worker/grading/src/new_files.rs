@@ -71,7 +71,8 @@ impl Grader {
         if file.class == FileClass::Rows {
             return if self.is_shard_of_table(path, file) { Treatment::LeaveOut } else { Treatment::Store };
         }
-        if file.business != Some(Business::StaysOpen) || file.class == FileClass::Description {
+        let is_description = file.class == FileClass::Description && !self.is_item(path, file);
+        if file.business != Some(Business::StaysOpen) || is_description {
             return Treatment::Store;
         }
         let is_beside_save = self.was_open_during(save, path, file);

@@ -89,8 +89,10 @@ impl Grader {
         if self.last_change_of_results_ms().is_some_and(|changed_ms| now_ms - changed_ms < IDLE_MS) {
             return true;
         }
-        if self.slow_first_saves(now_ms).any(|(path, file)| is_usual_save(path) && !file.is_changed_in_place)
-        {
+        let is_save = |path: &str, file: &FileState| {
+            is_usual_save(path) && !file.is_changed_in_place && !self.habits.is_busy(&file.role)
+        };
+        if self.slow_first_saves(now_ms).any(|(path, file)| is_save(path, file)) {
             return true;
         }
         let Some(round) = self.round.as_ref().filter(|round| !round.is_taken) else { return false };
@@ -117,8 +119,12 @@ impl Grader {
     /// results do not count.
     #[must_use]
     pub fn is_writing_save(&self, now_ms: i64, signalled_ms: i64) -> bool {
-        let is_for_signal =
-            |path: &str, file: &FileState| file.begun_ms >= signalled_ms - SIGNAL_MS || is_usual_save(path);
+        // A save that begins at the signal may grow so slowly that it seems to be a database.
+        let is_for_signal = |path: &str, file: &FileState| {
+            let is_late = file.begun_ms >= signalled_ms - SIGNAL_MS;
+            (is_late && is_usual_save(path))
+                || ((is_late || is_usual_save(path)) && !self.habits.is_busy(&file.role))
+        };
         if self.slow_first_saves(now_ms).any(|(path, file)| is_for_signal(path, file)) {
             return true;
         }
@@ -142,7 +148,6 @@ impl Grader {
                 && file.closing == Closing::Open
                 && file.class == FileClass::Data
                 && now_ms - file.changed_ms < STALLED_MS
-                && !self.habits.is_busy(&file.role)
                 && !self.has_finished_sibling(path, file)
         })
     }
