@@ -278,6 +278,12 @@ impl fmt::Display for Flaw {
                     listed(files.iter().cloned())
                 )
             }
+            // The checkpoint of another job has no attempt.
+            Self::Partial { output, dir, attempt: 0, .. } => write!(
+                f,
+                "output \"{output}\" lacks what the earlier job wrote before its checkpoint, unless the program \
+                 wrote all of it again: another job gets only {dir}"
+            ),
             Self::Partial { output, path, dir, attempt } if path == CHANGED_FILES => write!(
                 f,
                 "output \"{output}\" lacks the files that attempt {attempt} wrote outside of {dir}, unless the \

@@ -193,6 +193,27 @@ fn results_travel_with_a_commit_and_not_to_another_job() {
 }
 
 #[test]
+fn branch_is_warned_that_its_output_lacks_the_rows_before_its_checkpoint() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let file = |outputs: &str| {
+        let run = "mkdir -p out; echo row >>rows.csv; touch other; date +%N >out/state.pt";
+        let text = format!(
+            "tasks:\n  t:\n    run: {run}\n    checkpoint: {{dir: out}}\n    outputs: {{{outputs}}}\n"
+        );
+        cluster.file("job.yaml", &text)
+    };
+    let job = cluster.submit(&file("rows: {path: rows.csv}"));
+    assert_eq!(cluster.finished(job, SOON)["state"], "succeeded");
+
+    let branch = file("other: {path: other}, rows: {path: rows.csv}");
+    let _ = cluster.cli.run(&["submit", &branch, "--from-checkpoint", &format!("{job}.t")]).ok();
+
+    let doc = cluster.finished(job + 1, SOON);
+    let subjects: Vec<_> = doc["flaws"].as_array().unwrap().iter().map(|flaw| &flaw["subject"]).collect();
+    assert_eq!(subjects, ["rows.csv"], "{doc:#}");
+}
+
+#[test]
 fn results_of_a_rank_without_a_part_in_the_save_come_back() {
     let cluster = Cluster::start(1, 2, &WORKER);
     let text = format!(

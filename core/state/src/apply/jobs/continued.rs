@@ -155,6 +155,10 @@ impl Apply<'_> {
             let mut protection = Protection::default();
             protection.mark.not_finite = checkpoint.protection.mark.not_finite;
             protection.mark.bearing = checkpoint.protection.mark.bearing;
+            if self.state.rules().results_travel() {
+                let begun = checkpoint.protection.mark.begun_outputs;
+                protection.mark.begun_outputs = self.begun_outputs_of(at, lender, begun);
+            }
             let has_values = self.state.rules().results_are_kept();
             let validation = reliable(&checkpoint).filter(|_| has_values).cloned().map(Box::new);
             let mut own = Checkpoint {

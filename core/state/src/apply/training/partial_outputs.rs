@@ -38,6 +38,16 @@ impl Apply<'_> {
         }
     }
 
+    /// The bits `begun` of the outputs of `lender`, for the outputs with the same paths of the index `at`. Those of a
+    /// lender that has left the state are taken to have the same order.
+    pub(crate) fn begun_outputs_of(&self, at: IndexRef, lender: IndexRef, begun: u64) -> u64 {
+        let outputs = |at: IndexRef| Some(self.state.job(at.job)?.spec.task(at.task)?.outputs());
+        let Some((own, lent)) = outputs(at).zip(outputs(lender)) else { return begun };
+        let is_begun =
+            |path: &str| (0..u64::BITS).zip(lent).any(|(bit, it)| begun >> bit & 1 == 1 && *it.path == *path);
+        (0..u64::BITS).zip(own).map(|(bit, it)| u64::from(is_begun(&it.path)) << bit).sum()
+    }
+
     /// The program starts from the beginning, and so writes all of its outputs.
     pub(crate) fn forget_partial_outputs(&mut self, at: IndexRef) {
         let is_own = |one: &JobFlaw| {
