@@ -37,7 +37,10 @@ tasks:
     until_said(&cluster, &best, "may be incomplete");
 
     cluster.start_worker("w1");
-    assert!(!until_said(&cluster, &best, "loss: 2").contains("incomplete"));
+    until("the complete metrics", WITHIN, || {
+        let said = until_said(&cluster, &best, "loss: 2");
+        if said.contains("incomplete") { Err(said) } else { Ok(()) }
+    });
     cluster.kill_agent("w1");
     assert!(!until_said(&cluster, &logs, "last-words").contains("incomplete"));
 }

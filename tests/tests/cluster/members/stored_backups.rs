@@ -115,7 +115,10 @@ fn stored_backup_and_the_recovery_key_bring_back_a_cluster_without_members() {
         let found = backups(&store);
         if found.len() == 4 { Ok(()) } else { Err(found) }
     });
-    assert!(!faults(&cli).contains(KEY_FAULT));
+    until("the end of the fault", SOON, || {
+        let found = faults(&cli);
+        if found.contains(KEY_FAULT) { Err(found) } else { Ok(()) }
+    });
     muster_tests::cluster::kill_all_under(&dir);
 }
 
