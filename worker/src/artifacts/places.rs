@@ -282,8 +282,8 @@ pub(crate) fn is_in_start(root: &Path, in_out: &Path, start: &Path, below: &str)
 /// Whether an `output` has a file of a folder that the task has moved.
 fn has_moved_files(root: &Path, output: &Path) -> bool {
     let arrivals = Arrivals::of(root);
-    let mut all = WalkDir::new(output).into_iter().flatten();
-    all.any(|entry| !entry.file_type().is_dir() && arrivals.contains(entry.path()))
+    let all = WalkDir::new(output).into_iter().filter_entry(|entry| entry.file_name() != "__pycache__");
+    all.flatten().any(|entry| !entry.file_type().is_dir() && arrivals.contains(entry.path()))
 }
 
 #[cfg(test)]

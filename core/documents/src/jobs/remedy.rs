@@ -158,8 +158,7 @@ fn advice(kind: CauseKind) -> &'static str {
             "make them readable, or name parts in `outputs` or `muster run --keep`; each output has its own limit"
         }
         CauseKind::OutputAbandoned => {
-            "workers of 0.6.0 do not bring results back after a resume; upgrade them, or put such files into the \
-             checkpoint"
+            "put such files into the checkpoint; results come back only within one job, and not on workers of 0.6.0"
         }
         CauseKind::ResultsLost => {
             "submit the job again, so that it starts from the beginning; files in `checkpoint.dir` are a part of \

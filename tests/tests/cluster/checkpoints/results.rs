@@ -196,7 +196,7 @@ fn results_travel_with_a_commit_and_not_to_another_job() {
 fn branch_is_warned_that_its_output_lacks_the_rows_before_its_checkpoint() {
     let cluster = Cluster::start(1, 1, &WORKER);
     let file = |outputs: &str| {
-        let run = "mkdir -p out; echo row >>rows.csv; touch other; date +%N >out/state.pt";
+        let run = "mkdir -p out; echo row >>rows.csv; touch other; cat out/state.pt || date >out/state.pt";
         let text = format!(
             "tasks:\n  t:\n    run: {run}\n    checkpoint: {{dir: out}}\n    outputs: {{{outputs}}}\n"
         );
