@@ -1,7 +1,7 @@
 """Uploads and downloads. The `muster` program spares large content that the other side has already.
 
-The program is only a shortcut here. If it is missing or older, or meets a proxy that passes only REST, the call goes over
-REST, which has the same result. A refused upload is not sent again.
+The program is only a shortcut here. If it is missing or older, or meets a proxy that passes only REST, the call goes
+over REST, which has the same result. A refused upload is not sent again.
 """
 
 from __future__ import annotations

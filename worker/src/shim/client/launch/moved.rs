@@ -76,8 +76,10 @@ fn restore(root: &Path, place: &Path) -> io::Result<()> {
 
 /// Exchanges a directory and a `link` that has the text `to`. Readers of the logs see no moment without them.
 fn exchange(dir: &Path, link: &Path, to: &Path) -> io::Result<()> {
-    // A view follows the directory on which it is mounted.
-    muster_host::views::beneath(dir, || match renameat_with(CWD, dir, CWD, link, RenameFlags::EXCHANGE) {
+    let swap = || renameat_with(CWD, dir, CWD, link, RenameFlags::EXCHANGE);
+    match swap() {
+        // A view follows the directory on which it is mounted.
+        Err(Errno::BUSY) => muster_host::views::beneath(dir, || Ok(swap()?)),
         // NFS and ZFS before 2.2 need three steps.
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
             fs::remove_file(link)?;
@@ -85,7 +87,7 @@ fn exchange(dir: &Path, link: &Path, to: &Path) -> io::Result<()> {
             symlink(to, dir)
         }
         exchanged => Ok(exchanged?),
-    })
+    }
 }
 
 #[cfg(test)]
