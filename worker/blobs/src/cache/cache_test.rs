@@ -346,3 +346,12 @@ async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
     assert!(!has_model(&place("bob", edit, "2").await));
     assert!(has_model(&place("ann", edit, "3").await));
 }
+
+#[tokio::test]
+async fn tree_with_a_folder_that_a_view_could_not_rename_is_copied() {
+    let rig = Rig::new();
+    let (cache, dir) = (rig.cache(1 << 30), rig.project());
+    assert!(cache.is_worth_a_view(rig.submitted(&dir, &[]).await).await.unwrap());
+    std::fs::create_dir_all(dir.join("deep/".repeat(66))).unwrap();
+    assert!(!cache.is_worth_a_view(rig.submitted(&dir, &[]).await).await.unwrap());
+}

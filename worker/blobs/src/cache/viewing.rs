@@ -3,9 +3,9 @@
 use super::changes::ENTRY_COST;
 use super::{Cache, Obtained, entry, told};
 use crate::BlobError;
-use muster_host::views::{self, Durability, LAYERS_MAX, Owner, View, ViewedTree};
+use muster_host::views::{self, Durability, FOLDER_PATH_MAX, LAYERS_MAX, Owner, View, ViewedTree};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::tree::Tree;
+use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -29,13 +29,14 @@ pub(super) fn is_large(tree: &Tree) -> bool {
 }
 
 impl Cache {
-    /// Whether a view of the tree is faster than a copy.
+    /// Whether a view of the tree is faster than a copy, and lets a program rename each of its folders.
     ///
     /// # Errors
     /// It is neither in the cache nor readable in the store.
     pub async fn is_worth_a_view(&self, manifest: BlobId) -> Result<bool, BlobError> {
         let tree = &self.listing(manifest).await?.tree;
-        Ok(is_large(tree) && tree.size() <= self.bytes_max)
+        let is_deep = |entry: &Entry| entry.kind == EntryKind::Dir && entry.path.len() > FOLDER_PATH_MAX;
+        Ok(is_large(tree) && tree.size() <= self.bytes_max && !tree.entries.iter().any(is_deep))
     }
 
     /// Brings the tree into the cache, to be shown at `to` in the attempt with the directory `root`. `None` if it

@@ -15,5 +15,7 @@ mod probe;
 
 pub use crossing::{beneath, hard_link, is_view, rename, written};
 pub use layers::{files_of, lay_over, lies_over};
-pub use mounting::{Durability, LAYERS_MAX, Owner, View, ViewedTree, record_of, remove, restore};
+pub use mounting::{
+    Durability, FOLDER_PATH_MAX, LAYERS_MAX, Owner, View, ViewedTree, check, record_of, remove, restore,
+};
 pub use probe::{ProbeFault, has_mounts_of_parent, probe, sees_mounts};

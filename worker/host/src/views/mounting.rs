@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 /// The options of a mount have at most 4,096 bytes, and a layer takes 71.
 pub const LAYERS_MAX: usize = 48;
 
+/// The kernel renames no folder of a view whose path has more than 256 bytes. The rest is for the place of its tree.
+pub const FOLDER_PATH_MAX: usize = 160;
+
 const VIEWS: &str = "views";
 /// The first lower layer. It gives each tree its place in the root, and hides the names of the layers.
 pub(super) const SKELETON: &str = "skeleton";
@@ -137,6 +140,17 @@ impl Terms {
 
 fn boot() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+}
+
+/// Checks that the attempt in `root` has not lost its view, as it has if [`restore`] failed.
+///
+/// # Errors
+/// It has, so its folders lack the files that it has not written.
+pub fn check(root: &Path) -> io::Result<()> {
+    if record_of(root).join(TERMS).exists() && !is_view(root) {
+        return Err(io::Error::other("the view of its workdir and inputs is no longer mounted"));
+    }
+    Ok(())
 }
 
 /// Ends the view on `root`, if it has one. What the attempt has written stays there, as ordinary files.

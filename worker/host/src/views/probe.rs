@@ -209,7 +209,9 @@ mod tests {
             kernel::detach(root).unwrap();
             assert!(restore(&top.join("attempts")).is_empty());
             assert_eq!(root.join("work/file").metadata().unwrap().uid(), OWNER.uid);
+            assert!(super::super::check(root).is_ok());
             kernel::detach(root).unwrap();
+            assert!(super::super::check(root).is_err());
             fs::write(record_of(root).join("terms"), "earlier-boot\ntrue\nedit/layer:base/layer").unwrap();
             assert!(restore(&top.join("attempts")).is_empty());
             assert!(!is_view(root) && !record_of(root).exists());

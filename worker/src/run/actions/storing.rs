@@ -160,21 +160,22 @@ pub(super) async fn store(
             let is_checked = outcome == Outcome::Exit(0) && !outputs.is_empty();
             let merged = if merging.is_some() { compared.clone() } else { Vec::new() };
             let find = move || {
+                muster_host::views::check(&dirs.root)?;
                 task_links::translate(&dirs, &declared);
                 let places = Places::find(&dirs, shared.as_ref(), &declared);
                 let violation = is_checked.then(|| changed_output(&places)).flatten();
                 // Another rank may have written these.
                 let unwritten: Vec<_> = merged.into_iter().filter(|(_, path)| !places.has(path)).collect();
-                (places, violation, unwritten)
+                std::io::Result::Ok((places, violation, unwritten))
             };
-            match tokio::task::spawn_blocking(find).await {
+            match tokio::task::spawn_blocking(find).await.unwrap_or_else(|error| Err(error.into())) {
                 Ok((found, violation, unwritten)) => {
                     places = found;
                     places.shown = shown;
                     outputs.retain(|output| !unwritten.contains(output));
                     outcome = violation.map_or(outcome, Outcome::ContractOutput);
                 }
-                // Outputs that may have changed since their checks are not stored.
+                // Outputs that may lack files, or have changed since their checks, are not stored.
                 Err(error) => return ((internal_error(&error), Vec::new()), remnants),
             }
         }
