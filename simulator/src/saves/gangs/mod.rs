@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn gangs_of_generated_programs_pair_their_saves_and_no_stop_cuts_one() {
         // Only the file of `done` identified a save whose parts are called `best`, and a part lacked a late file.
-        let seeds = (0..60).chain([54_316, 59_592]);
+        // In the last two, ranks that had not saved yet were taken for ended ones.
+        let seeds = (0..60).chain([54_316, 59_592, 811, 1_867]);
         let faults: Vec<_> = seeds.filter_map(|seed| Some((seed, check(seed, None)?))).collect();
         assert!(faults.is_empty(), "{} seeds, such as {:?}", faults.len(), faults[0]);
     }

@@ -23,6 +23,7 @@ pub(super) struct Proposing {
     part: Part,
     proposal: Proposal,
     stage: Stage,
+    is_declined: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -60,7 +61,7 @@ impl Proposing {
             makes_saves: rank.scans.view.has_saved,
             replaced_ms: rank.queue.replaced_ms(snapshot),
         };
-        Self { part, proposal, stage: Stage::New }
+        Self { part, proposal, stage: Stage::New, is_declined: false }
     }
 
     pub fn advance(
@@ -76,6 +77,10 @@ impl Proposing {
                 Continue(()) => return Some(Continue(())),
                 Break(Err(refusal)) if refusal.kind == FailureKind::Refused => {
                     let is_ending = rank.signalled_ms().is_some() || rank.exited().is_some();
+                    // A rank that declines is alive, and may yet save. After a commit alone, the log takes no part.
+                    if self.is_declined && !is_ending {
+                        return Some(Break(Err(refusal)));
+                    }
                     asking(if is_ending { PAUSE_MAX_MS } else { 0 }, Some(refusal), turn)
                 }
                 Break(outcome) => return Some(Break(outcome)),
@@ -141,6 +146,7 @@ impl Proposing {
             if declined != Some(Note::Declined(self.part.placement.address)) {
                 return Some(Continue(()));
             }
+            self.is_declined = true;
             why_declined(&snapshot.id)
         };
         rank.commits.withdraw(turn);
