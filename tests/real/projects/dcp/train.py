@@ -1,5 +1,6 @@
 """Updates a sharded tensor, and saves it with torch.distributed.checkpoint. Any number of ranks can load it."""
 
+import os
 import pathlib
 import sys
 
@@ -26,4 +27,7 @@ while state["step"] < steps:
 weights = state["weights"].full_tensor().tolist()
 if dist.get_rank() == 0:
     print("result", weights)
-dist.destroy_process_group()
+dist.barrier()
+sys.stdout.flush()
+# The mesh keeps the threads of gloo alive, and these can abort an interpreter that shuts down.
+os._exit(0)

@@ -1,6 +1,7 @@
 """Trains a small language model with the Trainer of Hugging Face, and loads its best checkpoint at the end."""
 
 import os
+import sys
 
 import torch
 from transformers import GPT2Config, GPT2LMHeadModel, Trainer, TrainerCallback, TrainerState, TrainingArguments
@@ -37,4 +38,6 @@ trainer = Trainer(
 trainer.train(resume_from_checkpoint=get_last_checkpoint("out") if os.path.isdir("out") else None)
 if trainer.is_world_process_zero():
     losses = [entry["eval_loss"] for entry in trainer.state.log_history if "eval_loss" in entry]
-    print("result", trainer.state.best_model_checkpoint, trainer.model.transformer.wte.weight.sum().item(), losses)
+    weights = trainer.model.transformer.wte.weight.sum().item()
+    # One write, because the warnings of other ranks can fall between the pieces of `print`.
+    sys.stdout.write(f"result {trainer.state.best_model_checkpoint} {weights} {losses}\n")
