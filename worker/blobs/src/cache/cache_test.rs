@@ -348,10 +348,13 @@ async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
 }
 
 #[tokio::test]
-async fn tree_with_a_folder_that_a_view_could_not_rename_is_copied() {
+async fn tree_with_a_database_or_a_folder_that_a_view_could_not_rename_is_copied() {
     let rig = Rig::new();
     let (cache, dir) = (rig.cache(1 << 30), rig.project());
     assert!(cache.is_worth_a_view(rig.submitted(&dir, &[]).await).await.unwrap());
+    std::fs::write(dir.join("study.db"), "rows").unwrap();
+    assert!(!cache.is_worth_a_view(rig.submitted(&dir, &[]).await).await.unwrap());
+    std::fs::remove_file(dir.join("study.db")).unwrap();
     std::fs::create_dir_all(dir.join("deep/".repeat(66))).unwrap();
     assert!(!cache.is_worth_a_view(rig.submitted(&dir, &[]).await).await.unwrap());
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// A mount and its end take about as long as a copy of this cost: 8 MiB, or 256 files.
 const VIEWED_FROM: u64 = 256 * ENTRY_COST;
+const SQLITE_ENDS: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
 
 /// A tree that stays in the cache until the view of its attempt is removed.
 #[derive(Debug)]
@@ -28,15 +29,24 @@ pub(super) fn is_large(tree: &Tree) -> bool {
     tree.size() + tree.entries.len() as u64 * ENTRY_COST >= VIEWED_FROM
 }
 
+/// Whether a program would notice the view: it could not rename this folder, or its readers map this database before
+/// a writer opens it, and would keep the old content.
+fn needs_copy(entry: &Entry) -> bool {
+    match entry.kind {
+        EntryKind::Dir => entry.path.len() > FOLDER_PATH_MAX,
+        EntryKind::File { .. } => SQLITE_ENDS.iter().any(|end| entry.path.ends_with(end)),
+        EntryKind::Symlink { .. } => false,
+    }
+}
+
 impl Cache {
-    /// Whether a view of the tree is faster than a copy, and lets a program rename each of its folders.
+    /// Whether a view of the tree is faster than a copy, and as good for its programs.
     ///
     /// # Errors
     /// It is neither in the cache nor readable in the store.
     pub async fn is_worth_a_view(&self, manifest: BlobId) -> Result<bool, BlobError> {
         let tree = &self.listing(manifest).await?.tree;
-        let is_deep = |entry: &Entry| entry.kind == EntryKind::Dir && entry.path.len() > FOLDER_PATH_MAX;
-        Ok(is_large(tree) && tree.size() <= self.bytes_max && !tree.entries.iter().any(is_deep))
+        Ok(is_large(tree) && tree.size() <= self.bytes_max && !tree.entries.iter().any(needs_copy))
     }
 
     /// Brings the tree into the cache, to be shown at `to` in the attempt with the directory `root`. `None` if it
