@@ -1,5 +1,5 @@
 //! The alerts about disk space, open files, memory, slow answers and old backups, each with its fault. The
-//! thresholds are those of the rules, except for 4 GB of memory and 26 hours since the last backup.
+//! thresholds are those of the rules, except for 4 GB of memory, 26 hours since the last backup, and the store's second.
 
 use crate::members::disk::Mount;
 use crate::monitoring::alerts::{fires_after, firing, rules, watch_worker};
@@ -161,11 +161,16 @@ fn alerts_fire_for_a_slow_store_an_old_backup_much_memory_and_many_open_files() 
         .expect("a file in the way of the daily backup");
     // This submission creates the series. Its duration does not count, because Prometheus starts later.
     let submission = submission_with_workdir(&cluster);
+    let looks = || metric(&cluster, "muster_store_seconds_count{operation=\"look\"}");
+    let looks_before = looks();
     let first = submission.send();
     assert_eq!(first.status, 201, "{}", first.text());
+    // A slow store delays each look of a submission, and the fault of this test only one.
+    let mean = STORE_DELAY.as_secs_f64() / (looks() - looks_before) as f64;
+    let slow_store = format!("[10m]) > {}\n", mean / 2.0);
     let memory = metric(&cluster, "process_resident_memory_bytes") + MEMORY_MARGIN;
     let [size, age] = [memory, BACKUP_AGE.as_secs()].map(|threshold| format!("> {threshold}"));
-    let rules = rules(&[("> 4e9", size.as_str()), ("> 26 * 3600", age.as_str())]);
+    let rules = rules(&[("> 4e9", &size), ("> 26 * 3600", &age), ("[10m]) > 1\n", &slow_store)]);
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n\
          rule_files: [{}]\n\
