@@ -7,19 +7,29 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::{Manifest, Tree};
 use muster_store::{Digest, Digests, Hashes, Precedence, StoreError};
+use parking_lot::Mutex;
 use std::fs::File;
 use std::ops::Deref;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
 
 /// A handle to the store. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Store(muster_store::Store, GivenUp, Waiting, Packing);
+pub struct Store {
+    objects: muster_store::Store,
+    given_up: GivenUp,
+    waiting: Waiting,
+    packing: Packing,
+    /// When the list of an empty directory was last stored or found usable.
+    pub(crate) empty_tree_at: Arc<Mutex<Option<Instant>>>,
+}
 
 impl Deref for Store {
     type Target = muster_store::Store;
 
     fn deref(&self) -> &muster_store::Store {
-        &self.0
+        &self.objects
     }
 }
 
@@ -29,7 +39,7 @@ impl Store {
     /// # Errors
     /// An invalid URL, or a directory that cannot be created.
     pub fn open(url: &str) -> Result<Self, StoreError> {
-        Ok(Self(muster_store::Store::open(url)?, GivenUp::default(), Waiting::default(), Packing::Single))
+        muster_store::Store::open(url).map(Self::of)
     }
 
     /// Opens the store of the worker of `cluster` with this data directory. Does not create a missing
@@ -38,37 +48,46 @@ impl Store {
     /// # Errors
     /// An invalid URL.
     pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
-        let store = muster_store::Store::open_for(url, cluster, data_dir)?;
-        Ok(Self(store, GivenUp::default(), Waiting::default(), Packing::Single))
+        muster_store::Store::open_for(url, cluster, data_dir).map(Self::of)
+    }
+
+    fn of(objects: muster_store::Store) -> Self {
+        Self {
+            objects,
+            given_up: GivenUp::default(),
+            waiting: Waiting::default(),
+            packing: Packing::Single,
+            empty_tree_at: Arc::default(),
+        }
     }
 
     /// A handle whose transfers go before those of other handles while `precedence` is set.
     #[must_use]
     pub fn with_precedence(&self, precedence: Precedence) -> Self {
-        Self(self.0.with_precedence(precedence), self.1.clone(), self.2.clone(), self.3)
+        Self { objects: self.objects.with_precedence(precedence), ..self.clone() }
     }
 
     /// A handle through which trees are stored in this form. A new handle writes what all releases read.
     #[must_use]
     pub fn with_packing(&self, packing: Packing) -> Self {
-        Self(self.0.clone(), self.1.clone(), self.2.clone(), packing)
+        Self { packing, ..self.clone() }
     }
 
     #[must_use]
     pub fn packing(&self) -> Packing {
-        self.3
+        self.packing
     }
 
     /// What this worker gave up because it could not use the store.
     #[must_use]
     pub fn given_up(&self) -> &GivenUp {
-        &self.1
+        &self.given_up
     }
 
     /// The outputs of this worker that wait for the store.
     #[must_use]
     pub fn waiting(&self) -> &Waiting {
-        &self.2
+        &self.waiting
     }
 
     /// Stores a blob under the hash of its bytes.
@@ -98,7 +117,7 @@ impl Store {
     /// # Errors
     /// The blob is missing or damaged, or the store cannot be reached.
     pub async fn get(&self, id: BlobId) -> Result<Bytes, BlobError> {
-        Ok(self.0.get(id).await?)
+        Ok(self.objects.get(id).await?)
     }
 
     /// Reads the tree of a manifest.
@@ -123,7 +142,7 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn exists(&self, id: BlobId) -> Result<bool, BlobError> {
-        Ok(self.0.exists(id).await?)
+        Ok(self.objects.exists(id).await?)
     }
 
     /// Whether a writer can use the existing blob, and does not have to send it.
@@ -131,7 +150,7 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn reuse(&self, id: BlobId) -> Result<bool, BlobError> {
-        Ok(self.0.reuse(id).await?)
+        Ok(self.objects.reuse(id).await?)
     }
 
     /// Writes an object that is not a blob. Readers see the old or the new object, never a partial
@@ -141,7 +160,7 @@ impl Store {
     /// An error of the store.
     pub async fn put_at(&self, key: &str, bytes: Bytes) -> Result<(), BlobError> {
         pass(Point::BlobPutBefore);
-        self.0.put_at(key, bytes).await?;
+        self.objects.put_at(key, bytes).await?;
         pass(Point::BlobPutAfter);
         Ok(())
     }
@@ -151,7 +170,7 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn create_at(&self, key: &str, bytes: Bytes) -> Result<Bytes, BlobError> {
-        Ok(self.0.create_at(key, bytes).await?)
+        Ok(self.objects.create_at(key, bytes).await?)
     }
 
     /// Stores several blobs, whose bytes the caller has hashed. All are durable when this method
@@ -161,7 +180,7 @@ impl Store {
     /// An error of the store. Some blobs may be stored.
     pub async fn put_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), BlobError> {
         pass(Point::BlobPutBefore);
-        self.0.store_blobs(blobs).await?;
+        self.objects.store_blobs(blobs).await?;
         pass(Point::BlobPutAfter);
         Ok(())
     }
@@ -172,7 +191,7 @@ impl Store {
     /// An error of the store.
     pub async fn put_soon(&self, key: &str, bytes: Bytes) -> Result<(), BlobError> {
         pass(Point::BlobPutBefore);
-        self.0.put_soon(key, bytes).await?;
+        self.objects.put_soon(key, bytes).await?;
         pass(Point::BlobPutAfter);
         Ok(())
     }
@@ -182,7 +201,7 @@ impl Store {
     /// # Errors
     /// [`BlobError::Missing`], or another error of the store.
     pub async fn get_at(&self, key: &str) -> Result<Bytes, BlobError> {
-        Ok(self.0.get_at(key).await?)
+        Ok(self.objects.get_at(key).await?)
     }
 
     /// The same for an object that never changes, and may be large.
@@ -190,7 +209,7 @@ impl Store {
     /// # Errors
     /// As for [`Store::get_at`].
     pub async fn get_fixed(&self, key: &str) -> Result<Bytes, BlobError> {
-        Ok(self.0.get_fixed(key).await?)
+        Ok(self.objects.get_fixed(key).await?)
     }
 
     /// Uploads `file`, which must have exactly `size` bytes, as the object `key`. Returns the
@@ -205,7 +224,7 @@ impl Store {
         size: u64,
         hashes: Hashes,
     ) -> Result<Digests, BlobError> {
-        Ok(self.0.put_file(key, file, size, hashes).await?)
+        Ok(self.objects.put_file(key, file, size, hashes).await?)
     }
 
     /// Downloads the object `key` to the file `to`. The file appears only when it is complete and
@@ -219,7 +238,7 @@ impl Store {
         to: &Path,
         (size, digest): (u64, Digest),
     ) -> Result<(), BlobError> {
-        Ok(self.0.get_file(key, to, size, digest).await?)
+        Ok(self.objects.get_file(key, to, size, digest).await?)
     }
 
     /// Keys and sizes of all objects below the folder `prefix`, sorted by key.
@@ -227,7 +246,7 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, BlobError> {
-        Ok(self.0.list(prefix).await?)
+        Ok(self.objects.list(prefix).await?)
     }
 
     /// Deletes objects. A missing object is not an error.
@@ -235,7 +254,7 @@ impl Store {
     /// # Errors
     /// An error of the store. The other objects are deleted.
     pub async fn delete(&self, keys: Vec<String>) -> Result<(), BlobError> {
-        Ok(self.0.delete(keys).await?)
+        Ok(self.objects.delete(keys).await?)
     }
 }
 

@@ -4,12 +4,15 @@ use crate::{BlobError, Packed, Store, StoredObject};
 use muster_model::artifacts::blob::BlobId;
 use muster_store::Load;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// Maximum size of a batch of blobs, which is read into memory, and the batches that are always uploaded in
 /// parallel.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_BLOBS: usize = 1_024;
 const BATCHES_AT_ONCE: usize = 4;
+/// A prune spares a usable blob for a week, so this only bounds the effect of a loss.
+const EMPTY_KNOWN_FOR: Duration = Duration::from_secs(600);
 
 type Batch = Vec<(BlobId, StoredObject)>;
 
@@ -21,6 +24,9 @@ type Batch = Vec<(BlobId, StoredObject)>;
 pub async fn upload(packed: &Packed, store: &Store) -> Result<(), BlobError> {
     // Existing blobs are not written, so no write would notice that the store belongs to another cluster.
     store.check_owner().await?;
+    if packed.tree.entries.is_empty() {
+        return upload_empty(packed, store).await;
+    }
     let mut objects = packed.objects(store.packing());
     objects.remove(&packed.manifest);
     let ids: Vec<BlobId> = objects.keys().copied().collect();
@@ -29,6 +35,16 @@ pub async fn upload(packed: &Packed, store: &Store) -> Result<(), BlobError> {
         batches(objects, &found).into_iter().map(|batch| (load(&batch), send(batch, store))).collect();
     store.transfer_all(BATCHES_AT_ONCE, sends).await?;
     store.put_as(packed.manifest, packed.read(packed.manifest)?).await
+}
+
+/// It is the result of each command that writes no file, and always has the same manifest.
+async fn upload_empty(packed: &Packed, store: &Store) -> Result<(), BlobError> {
+    let is_known = store.empty_tree_at.lock().is_some_and(|at| at.elapsed() < EMPTY_KNOWN_FOR);
+    if !is_known {
+        store.put_as(packed.manifest, packed.read(packed.manifest)?).await?;
+        *store.empty_tree_at.lock() = Some(Instant::now());
+    }
+    Ok(())
 }
 
 fn load(batch: &[(BlobId, StoredObject)]) -> Load {

@@ -140,7 +140,11 @@ fn lost(error: StoreError) -> ApiError {
 async fn joined(store: &Store, blobs: &[BlobId]) -> Result<Vec<u8>, ApiError> {
     let mut bytes = Vec::new();
     for id in blobs {
-        bytes.extend_from_slice(&store.get(*id).await.map_err(lost)?);
+        let blob = match store.just_sent().get(*id) {
+            Some(blob) => blob,
+            None => store.get(*id).await.map_err(lost)?,
+        };
+        bytes.extend_from_slice(&blob);
     }
     Ok(bytes)
 }

@@ -285,7 +285,9 @@ impl Service {
     }
 
     async fn check_workdir(&self, spec: &JobSpec) -> Result<(), ApiError> {
-        let Some(workdir) = spec.workdir else { return Ok(()) };
+        let Some(workdir) = spec.workdir.filter(|id| self.store.just_sent().get(*id).is_none()) else {
+            return Ok(());
+        };
         let look = || async {
             // The workers refuse a store that another cluster has taken over.
             self.store.check_owner().await?;

@@ -6,6 +6,7 @@ pub mod checkpoint_marks;
 pub mod daily_backup;
 pub mod downloads;
 pub mod events;
+pub mod just_sent;
 pub mod marker;
 pub mod milestones;
 pub mod outage;
@@ -22,6 +23,7 @@ pub mod tree_upload;
 pub mod usage;
 
 use crate::store::daily_backup::DailyBackup;
+use crate::store::just_sent::JustSent;
 use crate::store::outage::Outages;
 use crate::store::patience::{deadline, patiently};
 use crate::store::room::StoreRoom;
@@ -39,6 +41,7 @@ pub struct Store {
     outages: Outages,
     room: StoreRoom,
     daily_backup: DailyBackup,
+    just_sent: JustSent,
 }
 
 impl Deref for Store {
@@ -73,6 +76,7 @@ impl Store {
             outages: Outages::default(),
             room: StoreRoom::default(),
             daily_backup: DailyBackup::default(),
+            just_sent: JustSent::default(),
         }
     }
 
@@ -80,6 +84,12 @@ impl Store {
     #[must_use]
     pub fn daily_backup(&self) -> &DailyBackup {
         &self.daily_backup
+    }
+
+    /// What this member has just stored of the trees of its clients.
+    #[must_use]
+    pub fn just_sent(&self) -> &JustSent {
+        &self.just_sent
     }
 
     /// What this member knows about failures of the store.

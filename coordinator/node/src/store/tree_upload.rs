@@ -2,7 +2,7 @@
 //!
 //! A complete tree gets a proof: its objects, sealed with the caller's key. For a later tree of that caller, the
 //! proof replaces their receipts. While its [`Epoch`] lasts, it also shows that they exist. So a client names no
-//! tree by a hash, which another team could guess, and members keep nothing between two uploads.
+//! tree by a hash, which another team could guess, and members need nothing from an earlier upload.
 
 use super::patience::{deadline, patiently};
 use super::receipts::{Subject, Uploader};
@@ -112,7 +112,8 @@ impl Uploader<'_> {
         match checked {
             Ok(mut objects) => {
                 blobs.extend(self.receipt(Subject::Tree, manifest));
-                self.store.put_new_blobs(blobs).await?;
+                self.store.put_new_blobs(blobs.clone()).await?;
+                self.store.just_sent().note(blobs);
                 objects.truncate(PROVEN_MAX);
                 Ok(TreeState::Complete(TreeProof::sealed(&self.key, epoch, objects)))
             }
