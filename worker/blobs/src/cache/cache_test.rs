@@ -11,7 +11,10 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        let top = tempfile::tempdir().unwrap();
+        Self::within(tempfile::tempdir().unwrap())
+    }
+
+    fn within(top: tempfile::TempDir) -> Self {
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
         Self { top, store }
     }
@@ -345,6 +348,21 @@ async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
     let edit = rig.submitted(&dir, &[]).await;
     assert!(!has_model(&place("bob", edit, "2").await));
     assert!(has_model(&place("ann", edit, "3").await));
+}
+
+/// On tmpfs, a write through a mapping changes no time.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn earlier_copy_on_tmpfs_is_not_used_again() {
+    let rig = Rig::within(tempfile::tempdir_in("/dev/shm").unwrap());
+    let (cache, id) = (rig.cache(100 << 20), rig.submitted(&rig.project(), &[]).await);
+    let mut models = Vec::new();
+    for attempt in ["1", "2"].map(|name| rig.top.path().join(name)) {
+        cache.place_for(Some("ann"), id, &attempt.join("work"), &CancellationToken::new()).await.unwrap();
+        models.push(std::fs::File::open(attempt.join("work/model")).unwrap());
+        cache.take_back(&attempt);
+    }
+    assert_ne!(models[0].metadata().unwrap().ino(), models[1].metadata().unwrap().ino());
 }
 
 #[tokio::test]

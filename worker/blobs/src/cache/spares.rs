@@ -5,6 +5,7 @@ use super::listing::Listing;
 use super::parallel::in_parallel;
 use super::stack::Stack;
 use super::{Cache, Slot};
+use crate::memory::FileSystem;
 use muster_host::file_clock::{FileClock, changed_at, modified_at};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::EntryKind;
@@ -59,9 +60,12 @@ pub(super) struct Copies {
 }
 
 impl KnownCopy {
-    /// Reads the stamps of a new copy, and waits until a change would get another one. `None` if that takes long.
-    /// Blocks.
+    /// Reads the stamps of a new copy, and waits until a change would get another one. `None` if that takes long,
+    /// or if a change can leave them as they are. Blocks.
     pub fn of(stack: &Stack, dir: &Path, user: String) -> Option<Self> {
+        if !matches!(FileSystem::of(&fs::File::open(dir).ok()?), FileSystem::Local | FileSystem::Overlay) {
+            return None;
+        }
         let listing = stack.listing().clone();
         let stamps = in_parallel(&listing.tree.entries, |entry| -> io::Result<Option<Stamp>> {
             if !matches!(entry.kind, EntryKind::File { .. }) || listing.find(&entry.path).is_none() {

@@ -3,7 +3,7 @@
 use std::fs::File;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FileSystem {
+pub(crate) enum FileSystem {
     /// This machine's clock sets the time of each change, and no program can set it back.
     Local,
     /// The same, but the kernel grants a lease although a program has the file mapped for writing.

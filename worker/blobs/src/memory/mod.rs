@@ -5,5 +5,6 @@ mod file_system;
 mod hashes;
 
 pub use cache_file::CacheFile;
+pub(crate) use file_system::FileSystem;
 pub use hashes::HashMemory;
 pub(crate) use hashes::{Hashed, Stamp};
