@@ -54,7 +54,11 @@ impl State {
                 answer.duties = indices.iter().map(duty).collect();
             }
             Question::Tell { part, .. } => {
-                if self.kept_part(*part).is_some_and(|(checkpoint, _)| checkpoint.is_stored()) {
+                // An old worker would take the packs of these checkpoints for garbage.
+                let can_collect =
+                    is_new_worker(&worker.spec.version) || !self.rules().small_files_are_packed();
+                if can_collect && self.kept_part(*part).is_some_and(|(checkpoint, _)| checkpoint.is_stored())
+                {
                     answer.kept = self.checkpoints(part.at).to_vec();
                 }
             }

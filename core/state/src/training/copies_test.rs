@@ -125,3 +125,13 @@ fn stash_stays_while_its_index_may_resume_on_the_worker() {
     test.end(next, AT, Outcome::Exit(0));
     assert_eq!(duties(&test), [Duty::Remove; 2]);
 }
+
+#[test]
+fn worker_that_reads_no_packs_is_not_told_to_collect() {
+    let (test, token) = saved();
+    let mut worker = test.state.worker(WorkerId(1)).expect("known").clone();
+    let question = Question::Tell { part: part(token, 1), news: News::Stored };
+    assert!(!test.state.answer_copies(&worker, &question).kept.is_empty());
+    worker.spec.version = "0.6.0".to_owned();
+    assert!(test.state.answer_copies(&worker, &question).kept.is_empty());
+}
