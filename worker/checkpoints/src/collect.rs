@@ -23,6 +23,8 @@ pub struct Garbage {
     kept: BTreeMap<(ObjectOrigin, u32), BTreeSet<String>>,
     /// Whether all older objects were listed and removed.
     is_swept: bool,
+    /// Listed objects that no checkpoint names, but a later one may. A repeated commit leaves such packs.
+    undecided: Vec<String>,
 }
 
 impl Garbage {
@@ -76,14 +78,14 @@ impl Garbage {
         let named: BTreeSet<&String> = named.into_iter().flat_map(|(_, keys)| keys).collect();
         // 2. Find the other objects.
         let there: Vec<String> = if self.is_swept {
-            gone.into_iter().flat_map(|(_, keys)| keys.iter().cloned()).collect()
+            gone.into_iter().flat_map(|(_, keys)| keys).chain(&self.undecided).cloned().collect()
         } else {
             store.list(&prefix(at)).await?.into_iter().map(|(key, _)| key).collect()
         };
-        let useless: Vec<String> = there
+        let (useless, undecided): (Vec<String>, Vec<String>) = there
             .into_iter()
-            .filter(|key| ObjectOrigin::is_past(at, key, kept) && !named.contains(key))
-            .collect();
+            .filter(|key| !named.contains(key))
+            .partition(|key| ObjectOrigin::is_past(at, key, kept));
         // 3. Delete them.
         let count = useless.len();
         if count > 0 {
@@ -91,6 +93,32 @@ impl Garbage {
         }
         self.kept.retain(|id, _| ids.contains(id));
         self.is_swept = true;
+        self.undecided = undecided;
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::{JobId, TaskNo, Token};
+    use muster_model::jobs::checkpoint::{Part, step_prefix};
+    use muster_model::training::copies::Copies;
+
+    #[tokio::test]
+    async fn pack_of_a_failed_try_is_removed_once_its_step_is_past() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}", top.path().display())).unwrap();
+        let at = IndexRef { job: JobId(1), task: TaskNo(0), index: 0 };
+        let key = format!("{}/rank-0/pack-a", step_prefix(at, Token(1), 1));
+        store.put_at(&key, "pack".into()).await.unwrap();
+        // A local checkpoint has no manifest in the store.
+        let part = Part { copies: Copies { is_pending: true, ..Copies::default() }, ..Part::default() };
+        let mut garbage = Garbage::default();
+        for (step, stays) in [(1, true), (2, false)] {
+            let kept = [Checkpoint { step, token: Token(1), parts: vec![part], ..Checkpoint::default() }];
+            garbage.collect(&store, at, &kept).await.unwrap();
+            assert_eq!(store.exists_at(&key).await.unwrap(), stays);
+        }
     }
 }
