@@ -10,7 +10,7 @@ use crate::snapshot::scan::now_ms;
 use crate::upload::blocking;
 use bytes::Bytes;
 use muster_blobs::{BlobError, Store, Trouble};
-use muster_model::artifacts::pack::Packing;
+use muster_model::artifacts::pack::{Packing, SMALL_BYTES};
 use muster_store::{Hashes, Load};
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ const FILES_AT_ONCE: usize = 8;
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_FILES: usize = 1_024;
 const BATCHES_AT_ONCE: usize = 4;
+/// For an estimate of the requests of a batch.
+const USUAL_PACK_BYTES: u64 = 1 << 20;
 
 /// A file of a listing, and stored files that may be identical to it.
 pub(crate) struct Wanted {
@@ -54,19 +56,22 @@ pub(crate) fn key_in(folder: &str, path: &str) -> String {
 }
 
 /// Cuts items into batches, each with its load. `weigh` returns the number of files of an item, and their bytes.
-fn batches<T>(items: Vec<T>, weigh: impl Fn(&T) -> (usize, u64)) -> Vec<(Load, Vec<T>)> {
+fn batches<T>(items: Vec<T>, packing: Packing, weigh: impl Fn(&T) -> (usize, u64)) -> Vec<(Load, Vec<T>)> {
     let mut all = Vec::new();
     let mut batch = Vec::new();
-    let (mut files, mut bytes) = (0, 0);
+    let (mut files, mut bytes, mut singles) = (0, 0, 0);
     let count = items.len();
     for (number, item) in items.into_iter().enumerate() {
         let weight = weigh(&item);
         files += weight.0;
         bytes += weight.1;
+        let is_packed = packing == Packing::Packs && weight.1 <= SMALL_BYTES * weight.0 as u64;
+        singles += if is_packed { 0 } else { weight.0 };
         batch.push(item);
         if bytes >= BATCH_BYTES || files >= BATCH_FILES || number + 1 == count {
-            all.push((Load::of_objects(files, bytes), std::mem::take(&mut batch)));
-            (files, bytes) = (0, 0);
+            let packs = (files - singles).min(bytes.div_ceil(USUAL_PACK_BYTES).max(1) as usize);
+            all.push((Load::of_objects(singles + packs, bytes), std::mem::take(&mut batch)));
+            (files, bytes, singles) = (0, 0, 0);
         }
     }
     all
@@ -83,7 +88,7 @@ impl Sender<'_> {
         }
         let mut sent = self.store.transfer_all(FILES_AT_ONCE, singles).await?;
         let mut sending = Vec::new();
-        for (load, batch) in batches(small, |file| (1, file.stamp.size)) {
+        for (load, batch) in batches(small, self.packing, |file| (1, file.stamp.size)) {
             sending.push((load, self.send_batch(batch)));
         }
         sent.extend(self.store.transfer_all(BATCHES_AT_ONCE, sending).await?.into_iter().flatten());
@@ -107,7 +112,8 @@ impl Sender<'_> {
         let mut moved = without_candidates.send(held).await?;
         let objects = by_object(others, |file| file.key.as_str());
         let mut moving = Vec::new();
-        for (load, batch) in batches(objects, |files| (files.len(), files.iter().map(|it| it.size).sum())) {
+        let weigh = |files: &Vec<KnownFile>| (files.len(), files.iter().map(|it| it.size).sum());
+        for (load, batch) in batches(objects, self.packing, weigh) {
             moving.push((load, self.relocate_batch(batch)));
         }
         moved.extend(self.store.transfer_all(BATCHES_AT_ONCE, moving).await?.into_iter().flatten());
