@@ -17,7 +17,7 @@ use muster_model::stored::constraints::{WORKER_0_3, WORKER_0_6, add_if_missing};
 use muster_model::training::checkpoint_name::CheckpointInput;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
-use muster_node::store::retention::renew;
+use muster_node::store::tree_objects::renew;
 use muster_proto::convert::TargetName;
 use muster_security::access::call;
 use muster_state::State;

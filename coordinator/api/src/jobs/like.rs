@@ -15,7 +15,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::job_spec::{ArraySpec, IndexRange, Indices, JobSpec, TaskCommon};
 use muster_model::values::plain_text::escape;
 use muster_node::error::ApiError;
-use muster_node::store::retention::renew;
+use muster_node::store::tree_objects::renew;
 use muster_security::access::call;
 use muster_state::{Job, State};
 

@@ -26,7 +26,7 @@ use muster_model::training::checkpoint_name::CheckpointName;
 use muster_node::error::ApiError;
 use muster_node::limits::on_thread;
 use muster_node::store::StoreError;
-use muster_node::store::retention::is_complete;
+use muster_node::store::tree_objects::is_complete;
 use muster_state::{Job, State};
 use muster_storage::util::clock::wall_ms;
 use muster_store::limits::RENEW_AFTER;

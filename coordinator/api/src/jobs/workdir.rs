@@ -13,7 +13,7 @@ use muster_model::artifacts::tree::times::Modified;
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, Entry, EntryKind, LIST_BYTES_MAX, Tree};
 use muster_node::error::ApiError;
 use muster_node::store::StoreError;
-use muster_node::store::retention::is_complete;
+use muster_node::store::tree_objects::is_complete;
 use muster_store::Spool;
 use std::collections::BTreeMap;
 use std::io::{self, Read};

@@ -3,7 +3,7 @@
 
 use crate::core_machine::CoreMachine;
 use crate::proposer::Proposer;
-use crate::store::retention::is_complete;
+use crate::store::tree_objects::is_complete;
 use crate::store::{Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use muster_model::artifacts::blob::BlobId;

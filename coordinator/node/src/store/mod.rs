@@ -19,6 +19,7 @@ mod references;
 pub(crate) mod removed_jobs;
 pub mod retention;
 pub mod room;
+pub mod tree_objects;
 pub mod tree_upload;
 pub mod usage;
 

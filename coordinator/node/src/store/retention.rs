@@ -18,12 +18,12 @@ use crate::limits::on_thread;
 use crate::store::pruned_logs::{PrunedLogs, Pruner};
 use crate::store::references::{manifests, of_spec};
 use crate::store::removed_jobs::{self, CHECKPOINTS};
+use crate::store::tree_objects::objects_of;
 use crate::store::{Store, StoreError, past_jobs};
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use muster_documents::{StoreKindDoc, StorePruneDoc};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::pack::{PackLayout, Packing, TreeObjects};
-use muster_model::artifacts::tree::{Manifest, Tree};
+use muster_model::artifacts::pack::PackLayout;
 use muster_model::ids::JobId;
 use muster_model::jobs::log_parts::whole_key;
 use muster_raft::{Node, Role};
@@ -331,7 +331,7 @@ impl Kept {
     /// Adds the blobs of the manifests that were not read yet.
     async fn add(&mut self, store: &Store, manifests: &BTreeSet<BlobId>) -> Result<(), StoreError> {
         let new: Vec<BlobId> = manifests.difference(&self.read).copied().collect();
-        let reads: Vec<_> = new.iter().map(|id| content(store, *id)).collect();
+        let reads: Vec<_> = new.iter().map(|id| objects_of(store, *id)).collect();
         let mut reads = futures::stream::iter(reads).buffer_unordered(AT_ONCE);
         while let Some(objects) = reads.next().await {
             // A reader takes the blobs where a pack does not exist, so both forms stay.
@@ -353,91 +353,6 @@ fn start(id: &BlobId) -> [u8; 8] {
     std::array::from_fn(|i| id.0[i])
 }
 
-/// The manifest `id` and all objects of its tree. Those of a lost manifest cannot be used any more.
-async fn content(store: &Store, id: BlobId) -> Result<TreeObjects, StoreError> {
-    let unreadable = |reason: String| StoreError::Damaged {
-        key: id.store_key(),
-        reason: format!("no manifest: {reason}"),
-    };
-    let mut all = TreeObjects { packs: Vec::new(), singles: BTreeSet::from([id]) };
-    let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(all) };
-    let tree = match Manifest::decode(&bytes).map_err(|error| unreadable(error.to_string()))? {
-        Manifest::Whole(tree) => tree,
-        Manifest::Parts(parts) => {
-            // A missing part is among the blobs, so that the tree does not look complete.
-            all.singles.extend(&parts);
-            let mut list = Vec::new();
-            for part in &parts {
-                let Some(bytes) = unless_lost(store.get(*part).await)? else { return Ok(all) };
-                list.extend_from_slice(&bytes);
-            }
-            Tree::decode(&list).map_err(|error| unreadable(error.to_string()))?
-        }
-    };
-    let mut objects = tree.objects(Packing::Packs);
-    objects.singles.append(&mut all.singles);
-    Ok(objects)
-}
-
-/// Whether each object passes `has`. In place of a pack, all its contents can pass as blobs.
-async fn has_all<F>(objects: TreeObjects, has: impl Fn(BlobId) -> F) -> Result<bool, StoreError>
-where
-    F: Future<Output = Result<bool, StoreError>>,
-{
-    let TreeObjects { packs, mut singles } = objects;
-    let looks: Vec<F> = packs.iter().map(PackLayout::id).map(&has).collect();
-    let found: Vec<bool> = futures::stream::iter(looks).buffered(AT_ONCE).try_collect().await?;
-    for (pack, _) in packs.iter().zip(found).filter(|(_, exists)| !exists) {
-        singles.extend(pack.members().map(|(id, _)| id));
-    }
-    let looks: Vec<F> = singles.into_iter().map(has).collect();
-    let mut looks = futures::stream::iter(looks).buffer_unordered(AT_ONCE);
-    while let Some(found) = looks.next().await {
-        if !found? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Whether all objects of a tree exist. Renews old ones, so that a run that is in progress spares them. In a
-/// bucket, that is not possible.
-///
-/// # Errors
-/// An error of the store, or an unreadable manifest.
-pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
-    let look =
-        |id: BlobId| async move { Ok::<_, StoreError>(store.reuse(id).await? || store.exists(id).await?) };
-    let is_complete = has_all(content(store, manifest).await?, look).await?;
-    if !is_complete {
-        store.end_epoch().await;
-    }
-    Ok(is_complete)
-}
-
-/// Renews all objects of a tree, also in a bucket, where old ones are written again. False if one is missing.
-///
-/// # Errors
-/// An error of the store, or an unreadable manifest.
-pub async fn renew(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
-    let one = |id: BlobId| async move {
-        if store.reuse(id).await? {
-            return Ok(true);
-        }
-        let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(false) };
-        store.store_blobs(vec![(id, bytes)]).await.map(|()| true)
-    };
-    has_all(content(store, manifest).await?, one).await
-}
-
-fn unless_lost<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
-    match read {
-        Ok(read) => Ok(Some(read)),
-        Err(error) if error.is_lost() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 /// The objects from before `limit`. A log is as old as its newest part, so it never loses only its beginning.
 fn old_output(mut listed: Vec<Listed>, limit: SystemTime) -> Vec<Listed> {
     let recent = listed.iter().filter(|object| object.modified >= limit);
@@ -449,8 +364,9 @@ fn old_output(mut listed: Vec<Listed>, limit: SystemTime) -> Vec<Listed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::tree_objects::{is_complete, renew};
     use bytes::Bytes;
-    use muster_model::artifacts::tree::{Entry, EntryKind};
+    use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
     use muster_model::jobs::job::JobState;
     use muster_model::row_key::Key;
     use muster_model::time::{Stamp, Tick, Wall};
