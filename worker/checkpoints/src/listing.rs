@@ -9,6 +9,7 @@
 use crate::CommitError;
 use crate::folder::notes::FolderNotes;
 use crate::snapshot::held::{HeldFile, is_changed};
+use crate::snapshot::spool::SpoolReader;
 use muster_blobs::Warning;
 use muster_blobs::links::{Lead, Root};
 use muster_grading::Habits;
@@ -300,9 +301,14 @@ impl Listing {
     ///
     /// # Errors
     /// As [`Listing::open`].
-    pub fn read(&self, path: &str, listed: &Stamp) -> Result<Vec<u8>, CommitError> {
+    pub(crate) fn read(
+        &self,
+        reader: &mut SpoolReader,
+        path: &str,
+        listed: &Stamp,
+    ) -> Result<Vec<u8>, CommitError> {
         if let Some(spooled) = self.held.as_ref().and_then(|held| held.files.get(path)?.spooled()) {
-            return spooled.read().map_err(|error| match is_changed(&error) {
+            return reader.read(spooled).map_err(|error| match is_changed(&error) {
                 true => self.changed(path),
                 false => self.unreadable(path, error),
             });

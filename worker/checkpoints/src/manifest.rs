@@ -14,7 +14,6 @@ use muster_model::jobs::checkpoint::{Sha256, manifest_key, prefix};
 use muster_model::training::grade::Doubt;
 use muster_store::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sha2::Digest as _;
 use std::collections::BTreeSet;
 
 /// Maximum size of a manifest in bytes.
@@ -297,7 +296,15 @@ impl Manifest {
 
 /// The SHA-256 of `bytes`.
 pub fn sha256(bytes: &[u8]) -> Sha256 {
-    Sha256(sha2::Sha256::digest(bytes).into())
+    // Without the SHA instructions of the processor, `ring` is faster than `sha2`.
+    let mut digest = [0; 32];
+    digest.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
+    Sha256(digest)
+}
+
+/// The digits that a digest displays, without the cost of formatting each byte.
+fn hex_digits(digest: Sha256) -> impl std::ops::Deref<Target = str> {
+    blake3::Hash::from_bytes(digest.0).to_hex()
 }
 
 /// Whether a path is relative and has no empty names, `.`, `..` or zero bytes.
@@ -309,7 +316,7 @@ pub(crate) fn is_plain(path: &str) -> bool {
 
 /// Serializes a digest as 64 hexadecimal digits.
 pub fn to_hex<S: Serializer>(digest: &Sha256, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(digest)
+    serializer.serialize_str(&hex_digits(*digest))
 }
 
 /// Deserializes a digest from 64 hexadecimal digits.
@@ -330,10 +337,10 @@ pub fn from_hex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sha256, D:
 
 /// A SHA-256 that may be missing, as 64 hexadecimal digits.
 pub mod optional_sha256 {
-    use super::{Deserializer, Serialize, Serializer, Sha256, from_hex};
+    use super::{Deserializer, Serialize, Serializer, Sha256, from_hex, hex_digits};
 
     pub fn serialize<S: Serializer>(hash: &Option<Sha256>, serializer: S) -> Result<S::Ok, S::Error> {
-        hash.map(|hash| hash.to_string()).serialize(serializer)
+        hash.map(hex_digits).as_deref().serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sha256>, D::Error> {

@@ -7,6 +7,7 @@ use crate::listing::{Listing, Stamp};
 use crate::manifest::{FileRow, sha256};
 use crate::packed::{NewObjects, PackRead, by_object};
 use crate::snapshot::scan::now_ms;
+use crate::snapshot::spool::SpoolReader;
 use crate::upload::blocking;
 use bytes::Bytes;
 use muster_blobs::{BlobError, Store, Trouble};
@@ -171,8 +172,9 @@ impl Sender<'_> {
         let read = move || {
             let mut old = Vec::new();
             let mut new = Vec::new();
+            let mut reader = SpoolReader::default();
             for Wanted { path, stamp, candidates } in batch {
-                let bytes = listing.read(&path, &stamp)?;
+                let bytes = listing.read(&mut reader, &path, &stamp)?;
                 let hash = sha256(&bytes);
                 match (stored.find_small(&candidates, stamp.size, hash), taken) {
                     (Some(found), _) => old.push(KnownFile { path, stamp: None, ..found.clone() }),

@@ -37,6 +37,24 @@ pub(crate) struct SpooledCopy {
     size: u64,
 }
 
+/// Keeps the spool of the last copy open, because the next one is usually in it too.
+#[derive(Debug, Default)]
+pub(crate) struct SpoolReader {
+    last: Option<(Arc<Spool>, File)>,
+}
+
+impl Spool {
+    fn open(&self) -> io::Result<File> {
+        let how = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::openat(&self.dir.fd, self.name.as_str(), how, Mode::empty())?);
+        let found = Stamp::of_file(&file)?;
+        if (found.dev, found.ino) != (self.created.dev, self.created.ino) {
+            return Err(changed());
+        }
+        Ok(file)
+    }
+}
+
 impl Drop for Spool {
     fn drop(&mut self) {
         self.dir.remove(&self.name, FULL);
@@ -65,14 +83,18 @@ impl SpoolWriter {
 
 impl SpooledCopy {
     pub fn read(&self) -> io::Result<Vec<u8>> {
-        let Spool { dir, name, created } = &*self.spool;
-        let how = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::openat(&dir.fd, name.as_str(), how, Mode::empty())?);
-        let found = Stamp::of_file(&file)?;
-        if (found.dev, found.ino) != (created.dev, created.ino) {
-            return Err(changed());
-        }
-        read(&file, self.offset, self.size)
+        read(&self.spool.open()?, self.offset, self.size)
+    }
+}
+
+impl SpoolReader {
+    pub fn read(&mut self, copy: &SpooledCopy) -> io::Result<Vec<u8>> {
+        let open = match self.last.take().filter(|(spool, _)| Arc::ptr_eq(spool, &copy.spool)) {
+            Some(open) => open,
+            None => (copy.spool.clone(), copy.spool.open()?),
+        };
+        let (_, file) = self.last.insert(open);
+        read(file, copy.offset, copy.size)
     }
 }
 
@@ -107,9 +129,12 @@ mod tests {
         assert!(is_changed(&directory.copy_small(&mut writer, &original, &longer).unwrap_err()));
         drop(writer);
 
+        let mut reader = SpoolReader::default();
         for (byte, copy) in (0_u8..).zip(&copies) {
+            assert!(reader.read(copy.spooled().unwrap()).unwrap() == vec![byte; 100_000], "{byte}");
             assert!(copy.spooled().unwrap().read().unwrap() == vec![byte; 100_000], "{byte}");
         }
+        drop(reader);
         assert_eq!(spools(), 2);
         copies.truncate(1);
         assert_eq!(spools(), 1);
