@@ -187,9 +187,8 @@ impl Grader {
 
     /// A file that is not busy, and that a process is writing. It can be older than the round.
     fn open_file(&self) -> Option<Doubt> {
-        let is_open =
-            |path: &&String| self.files.get(*path).is_some_and(|file| file.closing == Closing::Open);
-        self.untaken.iter().find(is_open).map(|path| doubt(DoubtKind::Open, path))
+        let (path, _) = self.untaken_files().find(|(_, file)| file.closing == Closing::Open)?;
+        Some(doubt(DoubtKind::Open, path))
     }
 
     /// The file of `checkpoint.done` vouches for the others, but it can be a save itself, and cut off.
@@ -343,14 +342,14 @@ impl Grader {
 
     /// Whether a round only follows a save, as a report or a link does.
     pub(crate) fn is_minor_round(&self, round: &Round) -> bool {
-        let files: Vec<&FileState> = self.files_of(round).map(|(_, file)| file).collect();
+        let is_own_save = round.serial == self.last.round && self.last.lost.is_none();
+        if round.is_declared || is_own_save {
+            return false;
+        }
         let is_of_next_step =
             self.step_in_names(round).is_some_and(|(step, _)| Some(step) != self.last.facts.step_in_name);
-        let is_own_save = round.serial == self.last.round && self.last.lost.is_none();
-        !round.is_declared
-            && !is_own_save
-            && !is_of_next_step
-            && (self.follows_done(round) || self.is_minor(&files))
+        let files = || self.files_of(round).map(|(_, file)| file).collect::<Vec<_>>();
+        !is_of_next_step && (self.follows_done(round) || self.is_minor(&files()))
     }
 
     /// With `done`, all that was no part of a save follows one.

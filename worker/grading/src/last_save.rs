@@ -60,8 +60,8 @@ impl Grader {
         self.learn_series(candidate);
         self.serials = self.serials.max(candidate.save.serial);
         let is_current = self.round.as_ref().is_some_and(|round| Some(round.serial) == candidate.round);
-        let round =
-            self.round.iter().chain(&self.passed).find(|it| Some(it.serial) == candidate.round).cloned();
+        let earlier =
+            self.passed.iter().find(|it| !is_current && Some(it.serial) == candidate.round).cloned();
         if candidate.doubt.is_none() {
             self.passed.retain(|passed| candidate.round.is_some_and(|serial| passed.serial > serial));
         }
@@ -79,15 +79,22 @@ impl Grader {
         if is_current {
             self.on_files_taken();
             self.untaken.clear();
-        } else if let Some(passed) = &round {
+        } else if let Some(passed) = &earlier {
             self.untaken.retain(|path| self.files.get(path).is_some_and(|file| file.round > passed.serial));
             self.unsaved_ms = now_ms;
         }
         if self.last.facts.serial != candidate.save.serial {
             self.last.since_ms = now_ms;
         }
-        match (candidate.kind, round) {
-            (CandidateKind::Save, Some(round)) => self.on_save(&round, &candidate.save, is_current),
+        match (candidate.kind, earlier) {
+            (CandidateKind::Save, Some(round)) => self.on_save(&round, &candidate.save, false),
+            (CandidateKind::Save, None) if is_current => {
+                // A copy would clone the names of all its files.
+                if let Some(round) = self.round.take() {
+                    self.on_save(&round, &candidate.save, true);
+                    self.round = Some(round);
+                }
+            }
             (CandidateKind::Amendment, _) => self.last.is_amended |= candidate.weight > Weight::Log,
             _ => {
                 self.habits.has_progress |= candidate.doubt.is_none();

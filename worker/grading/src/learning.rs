@@ -1,6 +1,7 @@
 //! Turns the rounds that have ended into habits.
 
 use super::Grader;
+use super::cursor::FileCursor;
 use super::habits::{Habits, Layout, MainSave, ROLES_MAX, RoleFiles};
 use super::rounds::Round;
 use super::scan::Form;
@@ -63,8 +64,9 @@ impl Grader {
         let first_ms = first.map_or(0, |write| write.stamped_ms);
         let done = round.writes().last().filter(|_| round.is_declared);
         let mut roles: BTreeMap<String, RoleFiles> = BTreeMap::new();
+        let mut cursor = FileCursor::new(&self.files);
         for write in round.last_writes() {
-            let Some(file) = self.files.get(&write.path) else { continue };
+            let Some((_, file)) = cursor.seek(&write.path) else { continue };
             let after_ms = write.stamped_ms - first_ms;
             if !roles.contains_key(&file.role) {
                 let files = RoleFiles { after_ms, is_tied_with_done: true, ..RoleFiles::default() };

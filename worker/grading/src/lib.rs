@@ -22,6 +22,7 @@
 mod boundaries;
 mod busy;
 mod candidates;
+mod cursor;
 mod evidence;
 mod files;
 mod habits;

@@ -2,6 +2,7 @@
 //! ends and the next begins (`boundaries`).
 
 use super::Grader;
+use super::cursor::FileCursor;
 use super::files::FileState;
 use super::scan::Change;
 use crate::names::{FileClass, part_of};
@@ -344,7 +345,8 @@ impl Grader {
         &'a self,
         round: &'a Round,
     ) -> impl Iterator<Item = (&'a String, &'a FileState)> {
-        round.paths().filter_map(|path| self.files.get_key_value(path))
+        let mut cursor = FileCursor::new(&self.files);
+        round.paths().filter_map(move |path| cursor.seek(path))
     }
 
     /// The step in the names of a round, with the file that has it.

@@ -3,6 +3,7 @@
 //!
 //! A stream is found among all files that no save has, because a stall or a late scan divides it into rounds anywhere.
 
+use super::cursor::FileCursor;
 use super::evidence::ends_at_signal;
 use super::files::{Closing, FileState};
 use super::scan::Form;
@@ -148,8 +149,9 @@ impl Grader {
         }
     }
 
-    fn untaken_files(&self) -> impl Iterator<Item = (&String, &FileState)> {
-        self.untaken.iter().filter_map(|path| self.files.get_key_value(path))
+    pub(crate) fn untaken_files(&self) -> impl Iterator<Item = (&String, &FileState)> {
+        let mut cursor = FileCursor::new(&self.files);
+        self.untaken.iter().filter_map(move |path| cursor.seek(path))
     }
 
     /// The new files that their writers may not have finished.
