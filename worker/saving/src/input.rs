@@ -120,6 +120,8 @@ pub enum Event {
         answer: SaveAnswer,
     },
     ResultsVerdict(ResultsAnswer),
+    /// Files have come or gone since the last scan, and that has stopped. See [`crate::Saver::wants_glances`].
+    FolderChanged,
 
     // The answers to the actions of the same name.
     Scanned(ScanReport),

@@ -144,6 +144,12 @@ impl Saver {
         self.wake_ms
     }
 
+    /// Whether the next scan is so far off that it pays to look out for [`Event::FolderChanged`].
+    #[must_use]
+    pub fn wants_glances(&self) -> bool {
+        self.rank.wants_glances()
+    }
+
     #[must_use]
     pub fn summary(&self) -> Summary {
         self.rank.summary()
@@ -169,6 +175,7 @@ impl Saver {
             Event::Abandoned => self.abandon(turn),
             Event::Verdict { address, answer } => rank.on_verdict(address, answer, turn),
             Event::ResultsVerdict(answer) => rank.results.on_verdict(answer, turn),
+            Event::FolderChanged => rank.on_folder_changed(turn),
             Event::Scanned(report) => rank.on_scanned(report, turn),
             Event::Looked(written_ms) => rank.on_looked(written_ms, turn),
             Event::Uploaded(result) => rank.on_uploaded(result, turn),

@@ -14,6 +14,7 @@ pub(crate) mod change_order;
 mod copied;
 mod elsewhere;
 mod filling;
+mod glances;
 mod holding;
 mod metrics;
 mod misplaced;

@@ -1,6 +1,7 @@
 //! One scan of the folder: grades it, and takes the snapshots that its order wants. Everything here blocks.
 
 use super::copied::{FilePair, are_copies};
+use super::glances::Glances;
 use super::holding::{CommitFacts, SnapshotFiles, StoredFile, StoredFiles};
 use super::watcher::Watcher;
 use crate::CommitError;
@@ -32,6 +33,8 @@ pub(crate) struct Scanner {
     pauses: PauseGate,
     /// `None` before the first scan.
     watcher: Option<Watcher>,
+    /// `None` until the first glance after a scan.
+    glances: Option<Glances>,
     /// The checkpoint that the folder has got, until the first scan.
     pub restored: Option<Base>,
     /// The newest complete save of this attempt with its serial, and the number of snapshots.
@@ -83,6 +86,7 @@ impl Scanner {
             copy_metrics,
             pauses,
             watcher: None,
+            glances: None,
             restored: None,
             save: None,
             snapshots: 0,
@@ -90,6 +94,7 @@ impl Scanner {
     }
 
     pub fn scan(&mut self, order: &ScanOrder, commits: CommitFacts) -> Scanned {
+        self.glances = None;
         let mut scanned = Scanned::default();
         let new = || Watcher::new(&self.whose, self.copy_metrics, self.pauses.clone());
         let done = self.watcher.take().map_or_else(new, Ok).and_then(|mut watcher| {
@@ -107,6 +112,13 @@ impl Scanner {
             self.explain(error, order, &mut scanned.report);
         }
         scanned
+    }
+
+    /// Whether files have come or gone since the last scan, but not since the last glance.
+    pub fn glance(&mut self) -> bool {
+        let Some(watcher) = &self.watcher else { return false };
+        let glances = self.glances.get_or_insert_with(|| Glances::new(watcher));
+        watcher.place.with_rights(|| glances.have_changed_and_rest())
     }
 
     fn explain(&self, error: io::Error, order: &ScanOrder, report: &mut ScanReport) {

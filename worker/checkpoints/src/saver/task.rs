@@ -41,6 +41,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
+/// The time between two glances at the folder, while the machine wants them.
+const GLANCE_EVERY: Duration = Duration::from_millis(50);
+
 type Reply = oneshot::Sender<Result<Committed, Failure>>;
 
 /// What the handle sends.
@@ -75,6 +78,7 @@ pub(super) struct Equipment {
 enum Done {
     Event(Event),
     Scanned(Scanned),
+    Glanced { has_changed: bool },
     Uploaded(Result<Stored, CommitError>),
     Captured(io::Result<Captured>),
 }
@@ -85,6 +89,7 @@ struct Jobs {
     running: FuturesUnordered<BoxFuture<'static, Option<Done>>>,
     upload: Option<AbortHandle>,
     results_upload: Option<AbortHandle>,
+    is_glancing: bool,
     /// The last of the writes to the local disk, which keep their order.
     chore: Option<JoinHandle<()>>,
 }
@@ -123,6 +128,7 @@ pub(super) async fn run(with: Equipment) {
     let Ok(beginning) = blocking(move || whose.beginning()).await else { return };
     let mut task = Box::new(Task::new(with, beginning));
     loop {
+        task.glance_if_wanted();
         let pause = task.machine.wake_ms().map(|at| Duration::from_millis(at.saturating_sub(boot_ms())));
         let event = tokio::select! {
             biased;
@@ -130,7 +136,7 @@ pub(super) async fn run(with: Equipment) {
                 Some(message) => task.on_message(message),
                 None => return,
             },
-            Some(done) = task.jobs.running.next() => done.map(|done| task.on_done(done)),
+            Some(done) = task.jobs.running.next() => done.and_then(|done| task.on_done(done)),
             () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => Some(Event::Tick),
         };
         if let Some(event) = event {
@@ -254,13 +260,17 @@ impl Task {
         }
     }
 
-    fn on_done(&mut self, done: Done) -> Event {
-        match done {
+    fn on_done(&mut self, done: Done) -> Option<Event> {
+        Some(match done {
+            Done::Glanced { has_changed } => {
+                self.jobs.is_glancing = false;
+                return has_changed.then_some(Event::FolderChanged);
+            }
             Done::Event(event) => event,
             Done::Scanned(scanned) => Event::Scanned(self.uploads.on_scanned(scanned)),
             Done::Uploaded(stored) => Event::Uploaded(self.uploads.on_uploaded(stored)),
             Done::Captured(captured) => Event::Captured(self.results.on_captured(captured)),
-        }
+        })
     }
 
     async fn step(&mut self, event: Event) {
@@ -336,6 +346,21 @@ impl Task {
         let scanning = blocking(move || with_flag(is_over, || scanner.lock().scan(&order, facts)));
         self.jobs
             .start(async { Done::Scanned(scanning.await.unwrap_or_else(|error| Scanned::failed(&error))) });
+    }
+
+    fn glance_if_wanted(&mut self) {
+        if self.jobs.is_glancing || !self.machine.wants_glances() {
+            return;
+        }
+        self.jobs.is_glancing = true;
+        let scanner = self.scanner.clone();
+        self.jobs.start(async move {
+            tokio::time::sleep(GLANCE_EVERY).await;
+            // A scan may have begun meanwhile.
+            let glanced =
+                blocking(move || scanner.try_lock().is_some_and(|mut scanner| scanner.glance())).await;
+            Done::Glanced { has_changed: glanced.unwrap_or(false) }
+        });
     }
 
     fn upload(&mut self, order: UploadOrder) {

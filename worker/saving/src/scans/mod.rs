@@ -1,6 +1,7 @@
 //! When the folder is scanned: at a pace that needs little of a core, for a stop, for a snapshot that a commit needs,
 //! and once after the exit. One scan runs at a time.
 
+mod early;
 mod order;
 
 pub use order::{
@@ -11,6 +12,7 @@ use crate::machine::Phase;
 use crate::rank::Rank;
 use crate::turn::Turn;
 use crate::{Action, NewestCommit, Snapshot};
+use early::EarlyScans;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +60,7 @@ pub(crate) struct Scans {
     running: Option<Purpose>,
     /// When the next regular scan is due. `None` during one, and if none is needed.
     due_ms: Option<u64>,
+    early: EarlyScans,
     /// The number of regular scans that have begun, and that have ended.
     begun: u64,
     finished: u64,
@@ -104,6 +107,18 @@ impl Rank {
         self.records.folder.is_none() || self.scans.finished > begun
     }
 
+    pub fn wants_glances(&self) -> bool {
+        let is_running =
+            matches!(self.phase, Phase::Running | Phase::Stopping { .. } | Phase::Signalled { .. });
+        self.scans.early.is_glancing && self.scans.running.is_none() && is_running && !self.is_abandoned
+    }
+
+    pub fn on_folder_changed(&mut self, turn: &Turn) {
+        if self.wants_glances() && self.scans.early.on_change() {
+            self.scans.hurry(turn.now.ms);
+        }
+    }
+
     pub fn advance_scans(&mut self, turn: &mut Turn) -> Option<()> {
         if self.records.folder.is_none() || self.scans.running.is_some() {
             return None;
@@ -125,6 +140,7 @@ impl Rank {
                     self.read_reports(due_ms, turn)?;
                 }
                 self.scans.due_ms = None;
+                self.scans.early.on_pause_over();
                 self.scans.begun += 1;
                 (Purpose::Regular, None)
             }
@@ -199,6 +215,10 @@ impl Rank {
         } else {
             self.scans.finished += 1;
             if let Some(pause) = self.pause_after(&report) {
+                if report.unreadable.is_none() && self.records.folder.is_some_and(|folder| !folder.is_shared)
+                {
+                    self.scans.early.on_pause(pause);
+                }
                 self.scans.hurry(turn.after(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)));
             }
         }
