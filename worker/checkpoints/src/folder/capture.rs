@@ -5,11 +5,13 @@ use super::filling::filling;
 use super::holding::{Capture, Capturer, CommitFacts, SnapshotFiles};
 use super::notes::FolderNotes;
 use super::selection::SelectedEntry;
+use super::spooling::{self, SmallFile};
 use super::watcher::Watcher;
 use crate::committed;
+use crate::known::SMALL_MAX;
 use crate::listing::{Entry, Held, Kind};
 use crate::snapshot::busy::{BusyCopies, BusyFile, BusyFiles, BusyWriters, Urgency};
-use crate::snapshot::held::{changed, is_changed, is_full};
+use crate::snapshot::held::{HeldFile, changed, is_changed, is_full};
 use crate::snapshot::scan::{Node, Version};
 use muster_grading::names::{FileClass, ancestors, is_scratch_of_database, is_table, name_of};
 use muster_grading::{Candidate, CandidateKind, Scope};
@@ -18,6 +20,7 @@ use muster_saving::Snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The files that SQLite and DuckDB may have beside a database at the instant of a snapshot.
@@ -101,7 +104,7 @@ impl Watcher {
         self.await_tick(&quiet, candidate);
         self.verify(&quiet, candidate)?;
         // 2. Hold the files as they were then.
-        self.place.with_rights(|| quiet.iter().try_for_each(|entry| self.hold(capture, *entry)))?;
+        self.place.with_rights(|| self.hold_all(capture, &quiet))?;
         self.verify_young(&quiet)?;
         // 3. The busy files have their own instant, at which the others must still be the same.
         if !busy.is_empty() {
@@ -215,9 +218,10 @@ impl Watcher {
             return Ok(());
         }
         let again = self.place.with_rights(|| self.list())?.scan.tree;
-        let mut saved = quiet.iter().filter(|it| !it.node.is_dir() && !self.grader.only_grows(it.path));
-        let is_same =
-            saved.all(|entry| again.get(entry.path).is_some_and(|now| now.has_same_content(entry.node)));
+        let is_same = quiet.iter().filter(|it| !it.node.is_dir()).all(|entry| {
+            again.get(entry.path).is_some_and(|now| now.has_same_content(entry.node))
+                || self.grader.only_grows(entry.path)
+        });
         // The listing may have missed a file that is older than one that it has.
         let is_whole_folder = candidate.doubt.is_none()
             && candidate.left_out.is_empty()
@@ -228,6 +232,49 @@ impl Watcher {
         let has_missed =
             is_whole_folder && new.any(|(path, it)| !self.grader.is_busy(path) && may_be_older(it));
         if is_same && !has_missed { Ok(()) } else { Err(changed()) }
+    }
+
+    /// Holds the entries run by run, so that a disk that fills up has gone to the first ones. The caller has the
+    /// rights of the task.
+    fn hold_all(&self, capture: &mut Capture<'_>, quiet: &[SelectedEntry<'_>]) -> io::Result<()> {
+        for run in quiet.split_inclusive(|it| it.node.stamp().is_some() && !self.is_spooled(it)) {
+            let mut copies = self.spool_ahead(capture, run).into_iter().peekable();
+            for (at, entry) in run.iter().enumerate() {
+                if let Some((_, copy)) = copies.next_if(|(of, _)| *of == at) {
+                    // The files of a spool are consecutive.
+                    capture.spool = None;
+                    capture.add(*entry, Some(Arc::new(copy)), true);
+                } else {
+                    self.hold(capture, *entry)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether [`Self::hold`] is sure to copy a new version of this entry into a spool.
+    fn is_spooled(&self, entry: &SelectedEntry<'_>) -> bool {
+        entry.node.stamp().is_some_and(|stamp| stamp.size <= SMALL_MAX)
+            && (!self.grader.only_grows(entry.path)
+                || (self.has_ended && !self.grader.is_unfinished(entry.path)))
+    }
+
+    /// Copies the small files of a run on several threads, if that pays. Returns the copies with their positions.
+    fn spool_ahead(&self, capture: &Capture<'_>, run: &[SelectedEntry<'_>]) -> Vec<(usize, HeldFile)> {
+        if run.len() < spooling::FILES_MIN {
+            return Vec::new();
+        }
+        let mut files = Vec::new();
+        for (at, entry) in run.iter().enumerate() {
+            if capture.known(*entry).is_none() && self.is_spooled(entry) {
+                let place = self.listing.place(&self.place.path, entry.path);
+                files.push(SmallFile { at, place, node: entry.node });
+            }
+        }
+        if files.len() < spooling::FILES_MIN {
+            return Vec::new();
+        }
+        spooling::copy_all(&self.place, &capture.capturer.directory, &files, spooling::threads())
     }
 
     fn hold(&self, capture: &mut Capture<'_>, entry: SelectedEntry<'_>) -> io::Result<()> {
@@ -323,9 +370,9 @@ impl Watcher {
         let dirs = nodes.iter().filter(|(_, node)| node.is_dir());
         content.dir_times = dirs.map(|(name, node)| (name.clone(), node.modified)).collect();
         // The directories above a matching one do not match.
-        let above =
-            nodes.keys().flat_map(|name| ancestors(name).skip(1)).filter(|above| !nodes.contains_key(*above));
-        let above: BTreeSet<&str> = above.collect();
+        let mut above: BTreeSet<&str> = BTreeSet::new();
+        above.extend(nodes.keys().flat_map(|name| ancestors(name).skip(1)));
+        above.retain(|path| !nodes.contains_key(*path));
         content.entries.extend(
             above.into_iter().map(|path| Entry { path: path.to_owned(), kind: Kind::Dir { mode: 0o755 } }),
         );
@@ -350,8 +397,9 @@ impl Watcher {
         let mut identity = blake3::Hasher::new();
         identity.update(format!("{:?}", snapshot.doubt.as_ref().map(|doubt| doubt.kind)).as_bytes());
         for (name, node) in nodes.iter().filter(|(_, node)| !node.is_dir()) {
-            let mapped =
-                content.files.get(name).filter(|_| capturer.mapped.contains(&format!("{skipped}{name}")));
+            let is_mapped =
+                !capturer.mapped.is_empty() && capturer.mapped.contains(&format!("{skipped}{name}"));
+            let mapped = if is_mapped { content.files.get(name) } else { None };
             // A copy that cannot be read fails at its upload.
             let digest = mapped.and_then(|held| held.digest().ok());
             identity.update(
@@ -417,6 +465,25 @@ mod tests {
         rig.write("model.pt", "the next one");
         assert!(watcher.is_overtaken(&quiet, &save, Duration::MAX).unwrap());
         assert!(is_changed(&watcher.is_overtaken(&quiet, &save, Duration::ZERO).unwrap_err()));
+    }
+
+    #[tokio::test]
+    async fn each_of_many_small_files_is_held_with_its_own_content() {
+        let rig = Rig::new();
+        let count = 2 * spooling::FILES_MIN;
+        for number in 0..count {
+            rig.write(&format!("checkpoint-1/{number}.bin"), &format!("{number}.bin"));
+        }
+        let mut watcher = Watcher::new(&rig.saver.whose, None, PauseGate::default()).unwrap();
+        watcher.scan(Moment::Running).unwrap();
+        let mut save = watcher.grader.present(watcher.scanned_ms);
+        save.doubt = None;
+        let snapshot = Snapshot::of(&save, watcher.identify(&save.save), 1, 0);
+        let (_, files) = watcher.capture(&save, snapshot, &CommitFacts::default(), true).unwrap().unwrap();
+        assert_eq!(files.content.files.len(), count);
+        for (name, held) in &files.content.files {
+            assert_eq!(held.spooled().unwrap().read().unwrap(), name_of(name).as_bytes());
+        }
     }
 
     #[tokio::test]

@@ -26,6 +26,7 @@ mod risk;
 mod scans;
 mod selection;
 mod sharing;
+mod spooling;
 mod watcher;
 
 pub(crate) use holding::{CommitFacts, SnapshotFiles};

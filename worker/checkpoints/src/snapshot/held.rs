@@ -11,6 +11,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The directory for the copies, in that of the attempt. Earlier releases had several with this prefix.
 const DIRECTORY: &str = ".muster-held";
@@ -116,17 +117,17 @@ pub(crate) struct CopyDirectory {
     path: PathBuf,
     /// `None` if it could not be created, as on a full disk.
     dir: Option<Arc<OpenDirectory>>,
-    count: u64,
+    count: AtomicU64,
 }
 
 impl CopyDirectory {
     pub fn new(root: &Path) -> Self {
-        Self { path: root.join(DIRECTORY), dir: None, count: 0 }
+        Self { path: root.join(DIRECTORY), dir: None, count: AtomicU64::new(0) }
     }
 
     /// The one for results, whose copies have another life than those of a save.
     pub fn for_results(root: &Path) -> Self {
-        Self { path: root.join(RESULTS_DIRECTORY), dir: None, count: 0 }
+        Self { path: root.join(RESULTS_DIRECTORY), dir: None, count: AtomicU64::new(0) }
     }
 
     /// Creates the directory for the user who owns `like`, unless it exists. It needs the rights of the worker.
@@ -161,9 +162,8 @@ impl CopyDirectory {
     }
 
     /// Creates the next file, and returns it with its name.
-    fn create_file(&mut self, dir: &OpenDirectory) -> io::Result<(String, File)> {
-        self.count += 1;
-        let name = self.count.to_string();
+    fn create_file(&self, dir: &OpenDirectory) -> io::Result<(String, File)> {
+        let name = (self.count.fetch_add(1, Ordering::Relaxed) + 1).to_string();
         let how = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file = rustix::fs::openat(&dir.fd, name.as_str(), how, Mode::RUSR | Mode::WUSR)?;
         Ok((name, file.into()))
@@ -171,7 +171,7 @@ impl CopyDirectory {
 
     /// Copies a small file into the spool of a snapshot, or into a new one that takes its place.
     pub fn copy_small(
-        &mut self,
+        &self,
         spool: &mut Option<SpoolWriter>,
         from: &File,
         original: &Stamp,
