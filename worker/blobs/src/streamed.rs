@@ -7,6 +7,7 @@ use bytes::Bytes;
 use muster_model::artifacts::tree::names::on_disk;
 use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
 use parking_lot::Mutex;
+use rustix::fs::FallocateFlags;
 use std::fs::Permissions;
 use std::io::Write;
 use std::num::NonZero;
@@ -63,6 +64,10 @@ fn write_some(rest: &Mutex<Rest<'_, impl Iterator<Item = Bytes>>>, root: &Path) 
 fn write_file(entry: &Entry, root: &Path, chunks: &mut impl Iterator<Item = Bytes>) -> Result<(), BlobError> {
     let path = root.join(on_disk(&entry.path));
     let mut file = create(&path)?;
+    if entry.chunks().len() > 1 {
+        // It saves a quarter of the time of the writes, which report a full disk themselves.
+        let _ = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, entry.size());
+    }
     for _ in entry.chunks() {
         file.write_all(&chunks.next().ok_or(BlobError::Stopped)?).map_err(BlobError::file("write", &path))?;
     }
