@@ -90,8 +90,10 @@ impl ChangedFiles {
         };
         let parts = vec![of_out, Part { root: start, entries: in_order(&written) }];
         let mut packed = pack_parts(parts, changing_since, outside)?;
-        // The user has not asked for the targets of these links, and loggers often create one to a cache.
-        packed.warnings.retain(|warning| !matches!(warning, Warning::LeadsOut { .. }));
+        // The user has not asked for the targets of these links, or has shipped them.
+        packed
+            .warnings
+            .retain(|warning| !matches!(warning, Warning::LeadsOut { .. } | Warning::LeftOut { .. }));
         packed.warnings.extend(withheld.into_iter().map(|path| Warning::Credentials { path }));
         Ok(packed)
     }
@@ -191,8 +193,8 @@ impl ChangedFiles {
         below(OF_WORKDIR, workdir, files)
     }
 
-    /// The new files below `top`, the links to them, and their folders. A link into a temporary directory is replaced
-    /// by its target. The target of another link outlasts the attempt, and loggers often create one to a cache.
+    /// The new files below `top`, the new links within it, and their folders. A link into a temporary directory is
+    /// replaced by its target. The target of another link outlasts the attempt, and loggers often create one to a cache.
     fn select(&self, top: &Path, outside: OutsideTarget<'_>) -> Selection {
         let counts = |entry: &DirEntry| {
             let is_tool = is_of_tool(entry);
@@ -221,9 +223,8 @@ impl ChangedFiles {
             .filter_map(|link| Some(self.behind(link, &self.temporary_target(link, outside)?, outside)))
             .flatten()
             .collect();
-        links.retain(|link| {
-            link.canonicalize().is_ok_and(|to| to.strip_prefix(&real_top).is_ok_and(|to| names.contains(to)))
-        });
+        let is_own = |to: &Path| names.contains(to) || self.would_count(top, to);
+        links.retain(|link| link.canonicalize().is_ok_and(|to| to.strip_prefix(&real_top).is_ok_and(is_own)));
         names.extend(links.iter().flat_map(|path| with_folders(top, path)));
         names.extend(rescued.iter().flat_map(|(path, _)| with_folders(top, path)));
         let mut all: Selection = names.into_iter().map(|name| (name.clone(), top.join(name))).collect();
@@ -231,6 +232,16 @@ impl ChangedFiles {
             all.extend(path.strip_prefix(top).ok().map(|name| (name.to_owned(), place)));
         }
         all
+    }
+
+    /// Whether the entry `name` below `top` would be stored if it were new.
+    fn would_count(&self, top: &Path, name: &Path) -> bool {
+        name.ancestors().all(|name| {
+            let path = top.join(name);
+            !self.except.contains(&path)
+                && !Self::is_of_tool(&path, name.components().count(), path.is_dir())
+                && !has_credentials(&path, false)
+        })
     }
 
     /// The target of a link, if it is deleted when the attempt ends.
@@ -391,6 +402,30 @@ mod tests {
             covered.contains(&files.start.join("runs/log.txt")) && covered.contains(&files.start.join("env"))
         );
         assert!(covered.iter().all(|path| !files.start.join("runs/saves").starts_with(path)), "{covered:?}");
+    }
+
+    #[test]
+    fn changed_files_include_new_links_to_shipped_files() {
+        let top = directory(&["work/data/a.txt", "work/runs/saves/step-1.pt", "work/__pycache__/a.pyc"]);
+        let mut files = changed(top.path(), (0, 0));
+        let changed_at =
+            |path: &Path| path.symlink_metadata().map(|it| (it.ctime(), it.ctime_nsec())).unwrap();
+        let shipped = changed_at(&files.start.join("data/a.txt"));
+        let link = files.start.join("train/a");
+        std::fs::create_dir(files.start.join("train")).unwrap();
+        // Until the clock of the file system has moved on.
+        while files.since <= shipped {
+            let _ = std::fs::remove_file(&link);
+            symlink("../data/a.txt", &link).unwrap();
+            files.since = changed_at(&link);
+        }
+        for (name, to) in [("all", "data"), ("last", "runs/saves/step-1.pt"), ("cache", "__pycache__/a.pyc")]
+        {
+            symlink(to, files.start.join(name)).unwrap();
+        }
+        let packed = files.pack(None, &|_| None).unwrap();
+        assert_eq!(names(&packed), ["all", "train", "train/a"]);
+        assert_eq!(packed.warnings, []);
     }
 
     #[test]
