@@ -29,6 +29,7 @@ mod grace;
 mod known;
 mod listing;
 pub mod local;
+mod lookups;
 mod manifest;
 mod merge;
 mod packed;

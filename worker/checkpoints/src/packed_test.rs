@@ -111,6 +111,40 @@ async fn pack_that_is_damaged_cut_or_missing_is_named() {
 }
 
 #[tokio::test]
+async fn commit_stores_the_files_of_lost_objects_again() {
+    let rig = Rig::new();
+    rig.write("s/base.bin", &"b".repeat(1 << 20));
+    rig.write_small("s", 0..10, 0);
+    rig.commit_dir("s", 1).await;
+    for object in rig.objects().into_iter().filter(|object| object.extension().is_none()) {
+        fs::remove_file(object).unwrap();
+    }
+    rig.commit_dir("s", 2).await;
+    let bytes = rig.stored_bytes();
+    rig.commit_dir("s", 3).await;
+    assert_eq!(rig.stored_bytes(), bytes);
+}
+
+#[tokio::test]
+async fn watched_save_stores_an_unchanged_file_again_whose_object_is_lost() {
+    let top = Arc::new(tempfile::tempdir().unwrap());
+    fs::create_dir(top.path().join("ckpt")).unwrap();
+    let spec = CheckpointSpec { watch: Some("*.pt".into()), settle_ms: 300, ..CheckpointSpec::default() };
+    let rig = Rig::with(spec, top, Arc::default(), TOKEN, None);
+    rig.saver.watch();
+    rig.write("best.pt", &"b".repeat(1 << 20));
+    for version in 1..=3 {
+        rig.write("last.pt", &version.to_string().repeat(20_000 + version));
+        rig.saver.await_save(stop(false)).await;
+        if version == 1 {
+            let is_large = |object: &PathBuf| object.metadata().is_ok_and(|found| found.len() == 1 << 20);
+            fs::remove_file(rig.objects().into_iter().find(is_large).unwrap()).unwrap();
+        }
+    }
+    assert_eq!(rig.resume().await.unwrap().1["best.pt"].len(), 1 << 20);
+}
+
+#[tokio::test]
 async fn download_asks_once_for_the_files_of_a_pack() {
     let rig = Rig::new();
     rig.write_small("s", 0..100, 0);

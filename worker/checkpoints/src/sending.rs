@@ -96,7 +96,8 @@ impl Sender<'_> {
         Ok(sent)
     }
 
-    /// Stores small files again, in new objects. Those that the listing does not hold come from their old objects.
+    /// Stores files again, in new objects. Those that the listing does not hold come from their old objects, and must
+    /// be small.
     ///
     /// # Errors
     /// [`CommitError::Changed`] if such an object is lost, so that the next snapshot holds its files.

@@ -5,6 +5,7 @@
 //! cannot be read, and the files of the missing lines are uploaded again.
 
 use crate::known::KnownFile;
+use crate::lookups::Lookups;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -30,6 +31,8 @@ pub struct Sent {
     head: Head,
     /// The uploaded files of `head.step`, by path.
     files: HashMap<String, KnownFile>,
+    /// Only in memory, and for all steps.
+    pub(crate) lookups: Lookups,
 }
 
 impl Sent {
@@ -41,7 +44,13 @@ impl Sent {
     /// Reads the file that an earlier agent left for the attempt in `root`.
     pub fn load(root: &Path) -> Self {
         let path = root.join(FILE);
-        let mut sent = Self { file: None, head: Head::default(), files: HashMap::new(), path };
+        let mut sent = Self {
+            file: None,
+            head: Head::default(),
+            files: HashMap::new(),
+            lookups: Lookups::default(),
+            path,
+        };
         let Ok(file) = File::open(&sent.path) else { return sent };
         let mut lines = BufReader::new(file).lines().map_while(Result::ok);
         if let Some(head) = lines.next().and_then(|line| serde_json::from_str(&line).ok()) {

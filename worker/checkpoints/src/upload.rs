@@ -8,6 +8,7 @@ use crate::CommitError;
 use crate::committed::mark;
 use crate::known::{Base, ByContent, KnownFile, SMALL_MAX, sample};
 use crate::listing::{Kind, Listing, Stamp};
+use crate::lookups::missing;
 use crate::manifest::{DirRow, FileRow, LinkRow, MANIFEST_MAX, Manifest, Of, is_uploaded_by, sha256};
 use crate::packed::sparse_packs;
 use crate::saver::CaptureNamer;
@@ -20,7 +21,7 @@ use muster_model::artifacts::pack::Packing;
 use muster_model::artifacts::tree::stays_inside;
 use muster_model::jobs::checkpoint::{Part, Sha256};
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -253,8 +254,10 @@ async fn store_files(
         later.push(copy);
     }
     files.extend(sender.send(later).await?);
-    // 2. Leave the packs that are mostly unused. The files of another rank keep the keys that show their rank.
     if is_new {
+        // 2. Leave the objects that the store has lost.
+        endangered.extend(take_lost(&sender, reusable, &mut files).await?);
+        // 3. Leave the packs that are mostly unused. The files of another rank keep the keys that show their rank.
         let mut sparse = sparse_packs(files.iter().map(|file| file.key.as_str()));
         sparse.retain(|object| is_uploaded_by(object, what.of.rank));
         endangered.extend(files.extract_if(.., |file| sparse.contains(FileKey::parse(&file.key).object)));
@@ -262,6 +265,33 @@ async fn store_files(
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(files)
+}
+
+/// Looks up objects that the `files` take over from the base, and takes out the files of the lost ones.
+///
+/// # Errors
+/// [`CommitError::Changed`] if the listing does not hold such a file, so that the next snapshot does.
+async fn take_lost(
+    sender: &Sender<'_>,
+    reusable: Reusable<'_>,
+    files: &mut Vec<KnownFile>,
+) -> Result<Vec<KnownFile>, CommitError> {
+    let Some(base) = reusable.base() else { return Ok(Vec::new()) };
+    let objects: BTreeSet<&str> = files
+        .iter()
+        .filter(|file| base.names(&file.key))
+        .map(|file| FileKey::parse(&file.key).object)
+        .collect();
+    let due = reusable.have.sent.lock().lookups.due(objects);
+    let absent = missing(sender.store, due).await?;
+    let mut sent = reusable.have.sent.lock();
+    sent.lookups.record(absent);
+    let lost: Vec<_> =
+        files.extract_if(.., |file| sent.lookups.is_lost(FileKey::parse(&file.key).object)).collect();
+    if let Some(file) = lost.iter().find(|file| sender.listing.stamp_of(&file.path).is_none()) {
+        return Err(sender.listing.changed(&file.path));
+    }
+    Ok(lost)
 }
 
 /// Large files that seem to be copies of other ones, with the paths of those. Many programs save
