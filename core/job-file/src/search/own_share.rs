@@ -98,7 +98,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErr
         for (input, source) in written.inputs.iter().filter(|(_, source)| source.is_own()) {
             if !task.inputs().iter().any(|it| *it.name == **input) {
                 let why = format!("needs an output of a task of this job, and \"{source}\" is none");
-                let hint = "remove `own`, or name the part with a template such as {{ index }}";
+                let hint = "remove `own`: each index then gets the whole input, and can choose its part";
                 return Err(refusal(&format!("inputs.{input}"), why).hint(hint));
             }
         }
