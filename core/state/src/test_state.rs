@@ -238,6 +238,12 @@ impl TestJob {
         self
     }
 
+    /// As `from_checkpoint` with this name, which the member has resolved to `from`.
+    pub fn starting_at(mut self, name: &str, from: muster_model::training::guard::Continued) -> Self {
+        self.0.from_checkpoint = Some(name.to_owned());
+        self.with_common(|common| common.process.continues = Some(Box::new(from)))
+    }
+
     /// Lets the last task's checkpoints be committed automatically.
     pub fn watch(mut self) -> Self {
         self.last().checkpoint.get_or_insert_default().watch = Some("*.pt".into());

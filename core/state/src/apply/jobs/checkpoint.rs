@@ -416,6 +416,13 @@ impl Apply<'_> {
         if attempt.progress.restored() != Some(*step) || attempt.progress.committed.is_some() {
             return None;
         }
+        // Without the checkpoint that its user has named, the task would deliver another model. It fails instead.
+        let is_named = self.state.job(at.job).is_some_and(|job| job.spec.from_checkpoint.is_some());
+        let oldest = self.state.checkpoints(at).first();
+        let is_start = oldest.is_some_and(|it| it.origin.is_some() && it.step == *step);
+        if is_named && is_start && self.state.rules().names_are_stable() {
+            return None;
+        }
         // Older local checkpoints usually had the same holders. Each would cost another attempt.
         let lost = self.state.checkpoints(at).iter().filter(|kept| self.state.is_checkpoint_lost(at, kept));
         let bad = lost.chain(self.state.restored_checkpoint(attempt));

@@ -7,6 +7,7 @@ use muster_model::command::Command;
 use muster_model::compat::version::BASELINE;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job::JobState;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
@@ -198,6 +199,18 @@ fn each_index_of_another_task_starts_from_one_named_checkpoint() {
     for index in [at(2, 1, 0), at(2, 1, 1)] {
         assert_eq!(training.test.state.checkpoints(index)[0].stored_at(index), at(1, 0, 0));
     }
+}
+
+#[test]
+fn task_fails_if_its_named_start_is_damaged() {
+    let mut training = Training::keeping_one();
+    training.save(1..=1);
+    let from = Continued { job: JobId(1), step: 1, task: Some(TaskNo(0)), position: Some(0), pick: None };
+    training.test.submit(&TestJob::new().task(&[]).starting_at("1.t0@1", from));
+    let damaged = Outcome::BadCheckpoint { step: 1, reason: "w.bin is gone".to_owned() };
+    let cause = training.test.run(at(2, 0, 0), damaged).expect("an end");
+    assert!(cause.is_charged() && cause.to_string().contains("w.bin is gone"), "{cause}");
+    assert_eq!(training.test.state.job(JobId(2)).expect("a job").state(), JobState::Failed);
 }
 
 #[test]
