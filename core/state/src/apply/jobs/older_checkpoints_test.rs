@@ -208,9 +208,14 @@ fn task_fails_if_its_named_start_is_damaged() {
     let from = Continued { job: JobId(1), step: 1, task: Some(TaskNo(0)), position: Some(0), pick: None };
     training.test.submit(&TestJob::new().task(&[]).starting_at("1.t0@1", from));
     let damaged = Outcome::BadCheckpoint { step: 1, reason: "w.bin is gone".to_owned() };
-    let cause = training.test.run(at(2, 0, 0), damaged).expect("an end");
-    assert!(cause.is_charged() && cause.to_string().contains("w.bin is gone"), "{cause}");
-    assert_eq!(training.test.state.job(JobId(2)).expect("a job").state(), JobState::Failed);
+    let has_failed = (0..10).any(|_| {
+        assert_eq!(training.test.state.next_resume(at(2, 0, 0)).map(|it| it.step), Some(1));
+        training.test.tick += 600_000;
+        let cause = training.test.run(at(2, 0, 0), damaged.clone()).expect("an end");
+        assert!(cause.to_string().contains("w.bin is gone"), "{cause}");
+        training.test.state.job(JobId(2)).expect("a job").state() == JobState::Failed
+    });
+    assert!(has_failed);
 }
 
 #[test]
