@@ -25,6 +25,8 @@ const EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// Age of a member's process from which a cluster without any backup gets one. The first seconds of a cluster have
 /// nothing to keep. A confirmed copy of the recovery key ends this wait.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
+/// The command that replaces the recovery key confirms its copy next. A backup between the two would lack that.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// Interval between checks whether this member leads, and whether the key has changed.
 const LOOK: Duration = Duration::from_secs(1);
 /// Interval between checks that the store still has the last backup.
@@ -72,7 +74,12 @@ pub async fn run(forward: Forward, store: Store, gate: Gate) {
         if key == last_key && Instant::now() < next {
             continue;
         }
+        let is_replaced = last_key.is_some() && last_key != key;
         last_key = key;
+        if is_replaced && !has_copy {
+            next = Instant::now() + CONFIRMED_WITHIN;
+            continue;
+        }
         let first_in = if has_copy { Duration::ZERO } else { FIRST_AFTER.saturating_sub(started.elapsed()) };
         let pause = match keep_current(&forward, &store, &gate, &authority, first_in).await {
             Ok(due_in) => {
