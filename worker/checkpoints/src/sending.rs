@@ -60,7 +60,9 @@ pub(crate) fn key_in(folder: &str, path: &str) -> String {
 fn batches<T>(items: Vec<T>, packing: Packing, weigh: impl Fn(&T) -> (usize, u64)) -> Vec<(Load, Vec<T>)> {
     let mut all = Vec::new();
     let mut batch = Vec::new();
-    let (mut files, mut bytes, mut singles) = (0, 0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
+    let mut singles = 0;
     let count = items.len();
     for (number, item) in items.into_iter().enumerate() {
         let weight = weigh(&item);

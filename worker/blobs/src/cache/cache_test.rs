@@ -355,7 +355,8 @@ async fn earlier_copy_gives_only_its_unchanged_files_and_only_to_its_user() {
 #[tokio::test]
 async fn earlier_copy_on_tmpfs_is_not_used_again() {
     let rig = Rig::within(tempfile::tempdir_in("/dev/shm").unwrap());
-    let (cache, id) = (rig.cache(100 << 20), rig.submitted(&rig.project(), &[]).await);
+    let cache = rig.cache(100 << 20);
+    let id = rig.submitted(&rig.project(), &[]).await;
     let mut models = Vec::new();
     for attempt in ["1", "2"].map(|name| rig.top.path().join(name)) {
         cache.place_for(Some("ann"), id, &attempt.join("work"), &CancellationToken::new()).await.unwrap();

@@ -21,7 +21,8 @@ pub(super) struct Glances {
 impl Glances {
     /// Chooses the directories that have changed last.
     pub fn new(watcher: &Watcher) -> Self {
-        let (top, listing) = (&watcher.place.path, &watcher.listing);
+        let top = &watcher.place.path;
+        let listing = &watcher.listing;
         let mut newest: Vec<_> = listing.scan.tree.iter().filter(|(_, node)| node.is_dir()).collect();
         newest.sort_unstable_by_key(|(_, node)| Reverse(node.changed));
         let mut dirs = vec![top.clone()];
